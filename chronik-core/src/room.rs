@@ -1,42 +1,43 @@
-//! Whether a broker has room for records.
+//! Whether a broker has free space for records.
 //!
-//! Only the storage engine knows when it must refuse records, so the lack of room begins with a refusal. It ends when the
-//! device has clearly more free space than the engine needs, and there was no refusal for some time. If the room is soon
-//! used up again, that time doubles. So a disk near its limit does not move leaders back and forth.
+//! Only the storage engine knows when it must refuse records, so the lack of space begins with a refusal. It ends when
+//! the device has clearly more free space than the engine needs, and there was no refusal for some time. If the space
+//! is soon used up again, that time doubles. So a disk near its limit does not move leaders back and forth.
 
 use crate::time::Monotonic;
 use std::time::Duration;
 
-/// The time without refusals after which there is room again, and its maximum.
+/// The time without refusals after which there is free space again, and its maximum.
 const QUIET_MIN: Duration = Duration::from_secs(5);
 const QUIET_MAX: Duration = Duration::from_secs(120);
 /// The same if the engine does not report the free space.
 const QUIET_UNKNOWN_MIN: Duration = Duration::from_secs(30);
-/// A refusal within this time after the last lack of room continues it.
+/// A refusal within this time after the last lack of space continues it.
 const RELAPSE: Duration = Duration::from_secs(300);
 /// Free space beyond what the engine needs: this fraction of the device, up to a maximum.
 const MARGIN_FRACTION: u64 = 50;
 const MARGIN_BYTES_MAX: u64 = 256 << 20;
 
-/// Kept data ([`crate::metadata::undo`]) leaves this part of the device free, up to a maximum: enough for the records that
-/// arrive while it is erased.
+/// Soft-deleted data ([`crate::metadata::undo`]) leaves this part of the device free, up to a maximum: enough for the
+/// records that arrive while it is erased.
 const KEPT_MARGIN_FRACTION: u64 = 5;
 const KEPT_MARGIN_BYTES_MAX: u64 = 2 << 30;
-/// Kept data of more than a hundredth of the device leaves this much of it free, so that it causes no alert.
+/// Soft-deleted data of more than a hundredth of the device leaves this much of it free, so that it causes no alert.
 const KEPT_FREE_PERCENT: u64 = 15;
 
-/// The free space below which all kept data may be erased. `reserved_bytes` is the space that the engine does not use.
+/// The free space below which all soft-deleted data may be erased. `reserved_bytes` is the space that the engine does
+/// not use.
 pub fn free_bytes_needed(total: u64, reserved_bytes: u64) -> u64 {
     reserved_bytes.saturating_add(KEPT_MARGIN_BYTES_MAX.min(total / KEPT_MARGIN_FRACTION))
 }
 
-/// How many of the kept bytes a device needs back.
+/// How many of the soft-deleted bytes a device needs back.
 pub fn kept_bytes_to_erase(kept: u64, (total, free): (u64, u64), reserved_bytes: u64) -> u64 {
     let for_alerts = (total / 100 * KEPT_FREE_PERCENT).saturating_sub(free).min(kept.saturating_sub(total / 100));
     free_bytes_needed(total, reserved_bytes).saturating_sub(free).max(for_alerts)
 }
 
-/// The room for records, as far as refusals and samples show.
+/// The free space for records, as far as refusals and samples show.
 #[derive(Clone, Debug)]
 pub struct Room {
     /// Free space that the engine does not use.

@@ -68,7 +68,7 @@ fn check_outside_of_tier(client: &mut Client, location: &Location) -> Result<(),
         None => Ok(()),
         Some(folder) => Err(BackupError::Refused(format!(
             "{location} is in the folder `{folder}` of tiered storage ({url}), where the cluster deletes objects: name another \
-             place"
+             location"
         ))),
     }
 }

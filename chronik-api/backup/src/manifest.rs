@@ -238,7 +238,7 @@ mod as_base64 {
     pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Mark>, D::Error> {
         let Some(text) = Option::<String>::deserialize(input)? else { return Ok(None) };
         let mark = BASE64_STANDARD.decode(text).ok().and_then(|bytes| Mark::from_bytes(&bytes));
-        mark.map(Some).ok_or_else(|| de::Error::custom("its mark is invalid"))
+        mark.map(Some).ok_or_else(|| de::Error::custom("its metadata position is invalid"))
     }
 }
 

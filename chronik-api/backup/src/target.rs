@@ -31,7 +31,7 @@ impl Target {
     pub(super) fn failed(&self, why: RestoreError) -> BackupError {
         let remedy = match why {
             RestoreError::Occupied => "name a new or empty directory",
-            _ => "run the command again when its disk has room and is in order",
+            _ => "run the command again when its disk has free space and is in order",
         };
         let directory = self.data_directory.display();
         BackupError::Refused(format!("cannot restore to {directory}: {}: {remedy}", with_causes(&why)))

@@ -144,7 +144,7 @@ pub enum TopicCommand {
     MoveStorage(engines::MoveArgs),
     /// Delete topics with all their records
     ///
-    /// `chronik topic restore` undoes this for a time: chronik.undo.ms, 24 hours by default, or less if a disk needs the room.
+    /// `chronik topic restore` undoes this for a time: chronik.undo.ms, 24 hours by default, or less if a disk needs space.
     Delete {
         /// The topics. Patterns are refused
         #[arg(required = true)]

@@ -183,7 +183,7 @@ struct ServeArgs {
     /// Only show what --replace, --serve-copy or --recover would lose on this stopped node, and exit
     #[arg(long, help_heading = help::RESCUE)]
     dry_run: bool,
-    /// Delete this log, which the broker keeps although the metadata does not name it, or give up one that a plug-in cannot keep aside
+    /// Delete this log, which the broker keeps although the metadata does not name it, or give up one that a plug-in cannot quarantine
     #[arg(long, value_name = "ID", help_heading = help::RESCUE)]
     delete_log: Vec<String>,
     /// Before the start, wait at most this long for disks of storage.disks that are not mounted, like 30s. The broker then starts

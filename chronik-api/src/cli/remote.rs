@@ -339,7 +339,7 @@ async fn restore(role: Role, state: Option<Earlier>, expiry: Expiry, args: Store
     for (what, names) in [
         ("Empty, because they have no remote tier", &empty),
         (LEFT_OUT, &configs),
-        ("Deleted, and kept for `chronik topic restore` until chronik.undo.ms from now", &deleted),
+        ("Soft-deleted, and available to `chronik topic restore` until chronik.undo.ms from now", &deleted),
         ("Deleted, and not restorable because they have no remote tier", &lost),
         ("Not restored, and left in the store", &contents.unused),
         ("Warning: not readable", &contents.damage),

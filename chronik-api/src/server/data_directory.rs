@@ -33,7 +33,7 @@ pub(super) fn lacks_room(config: &Config, engine: &dyn WalEngine, partitions: us
         "its data directory {directory} is full: {} KiB are free, and a start needs {needed_mib} MiB for the metadata",
         free >> 10
     );
-    let advice = "Make that room on its file system: enlarge it, or move files of other programs away. Then start the broker, \
+    let advice = "Free up that space on its file system: enlarge it, or move files of other programs away. Then start the broker, \
                   which can delete topics and records.";
     let remedy = Remedy::MakeRoom { node: NodeId(config.node.id), advice: advice.into() };
     Some(ServeError::DataDirectory(Refused::new(why, [remedy])))

@@ -130,7 +130,7 @@ impl Buffer {
         self.bytes.capacity()
     }
 
-    /// Makes room for this number of bytes in all. **Copies** the content if that needs another buffer.
+    /// Reserves capacity for this number of bytes in all. **Copies** the content if that needs another buffer.
     pub fn grow_to(&mut self, capacity: usize) {
         if self.capacity() < capacity {
             let mut grown = self.pool.take(capacity);
@@ -139,7 +139,7 @@ impl Buffer {
         }
     }
 
-    /// The room for further bytes, up to this number in all.
+    /// The unused capacity for further bytes, up to this number in all.
     pub fn room_up_to(&mut self, bytes: usize) -> impl BufMut + '_ {
         let room = bytes.min(self.capacity()).saturating_sub(self.filled());
         (&mut self.bytes).limit(room)

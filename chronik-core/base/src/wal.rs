@@ -545,7 +545,7 @@ pub trait WalEngine: Send + Sync {
     /// All logs, in order.
     async fn list(&self) -> Result<Vec<LogId>, EngineError>;
 
-    /// Deletes a log and its set-aside copy. An open log is closed first. Durable on return.
+    /// Deletes a log and its quarantined copy. An open log is closed first. Durable on return.
     async fn delete(&self, id: LogId) -> Result<(), EngineError>;
 
     /// Like [`WalEngine::delete`], for a log that may continue elsewhere. What [`WalEngine::remains`] has stays.
@@ -554,15 +554,16 @@ pub trait WalEngine: Send + Sync {
         self.delete(id).await
     }
 
-    /// Moves the stored data of a log to a place that only an operator uses, replacing data that was set aside earlier.
-    /// The log no longer exists afterwards and can be created again. An open log is released first. Durable on return.
+    /// Quarantines a log: moves its stored data to where only an operator uses it, replacing data that was quarantined
+    /// earlier. The log no longer exists afterwards and can be created again. An open log is released first. Durable on
+    /// return.
     ///
     /// Used for damaged logs before they are replicated again, so that the remaining data is kept.
     async fn set_aside(&self, _id: LogId) -> Result<(), EngineError> {
         Err(EngineError::CannotSetAside)
     }
 
-    /// `None` if the engine cannot set a log aside without replacing an earlier one.
+    /// `None` if the engine cannot quarantine a log without replacing an earlier one.
     #[doc(hidden)]
     fn remains(&self) -> Option<&dyn remains::RemainsStore> {
         None

@@ -5,7 +5,7 @@ use chronik_core::metadata::features::OPERATIONS;
 use chronik_wire::operations::{Operation, Place, unsupported};
 
 impl Client {
-    /// Repeats `attempt` with the node for this place, as [`Client::retry_anywhere`] does.
+    /// Repeats `attempt` with the node for this route, as [`Client::retry_anywhere`] does.
     pub fn retry_at<T>(
         &mut self,
         place: Place,

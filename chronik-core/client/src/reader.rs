@@ -53,7 +53,7 @@ pub struct Reader {
     cursors: BTreeMap<(String, i32), Cursor>,
     /// When the leaders were looked up.
     looked_up: Instant,
-    /// The number of fetches. Leaders take turns, and so do their partitions at the first place of a request.
+    /// The number of fetches. Each one rotates the leaders, and the partition that is first in a request.
     turn: usize,
 }
 
@@ -313,7 +313,7 @@ impl Cursor {
         }
     }
 
-    /// Notes whether a reader of committed records has reached an open transaction, with records left behind it.
+    /// Records whether a reader of committed records has reached an open transaction, with records left behind it.
     fn watch_block(&mut self, data: &PartitionData, unread: Unread) {
         let offset = data.last_stable_offset;
         let is_blocked = offset >= 0 && (offset..unread.end.min(data.high_watermark)).contains(&unread.next);

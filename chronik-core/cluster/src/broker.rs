@@ -178,10 +178,10 @@ impl ReplicaManager {
         }
     }
 
-    /// Opens all replicas of this node without a role, also those of deleted topics that are kept, and returns the logs that
-    /// are missing or have lost data. Roles are assigned after this process is registered. Missing logs are also created only
-    /// then: if they were created earlier and the process was killed, the next process would find an empty log instead of a
-    /// missing one.
+    /// Opens all replicas of this node without a role, also those of soft-deleted topics, and returns the logs that are
+    /// missing or have lost data. Roles are assigned after this process is registered. Missing logs are also created
+    /// only then: if they were created earlier and the process was killed, the next process would find an empty log
+    /// instead of a missing one.
     pub async fn open_without_role(&self, image: &Image) -> Lost {
         let without_role = |mut assignment: Assignment| {
             assignment.role_change.epoch = LeaderEpoch(-1);
@@ -425,7 +425,7 @@ impl MetadataListener for ReplicaManager {
         for (storage, logs) in moved {
             self.delete_logs(storage, logs).await;
         }
-        // After the deletions: the offsets of a replaced topic must make room.
+        // After the deletions: the offsets of a replaced topic must be removed first.
         if let Some(groups) = self.groups.get() {
             restored.into_iter().for_each(|id| groups.follow_topic(image, id));
         }

@@ -62,7 +62,7 @@ fn unquote(pattern: &str) -> String {
     unquoted + rest
 }
 
-/// Java's flags at one place of the expression.
+/// Java's flags at one position of the expression.
 #[derive(Clone, Copy, Debug, Default)]
 struct Mode {
     ignores_case: bool,

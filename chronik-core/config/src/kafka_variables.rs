@@ -3,7 +3,7 @@
 //! `KAFKA_NUM_PARTITIONS` and Bitnami's `KAFKA_CFG_NUM_PARTITIONS` both stand for Kafka's `num.partitions`. [`VARIABLES`] says what
 //! happens to each name. [`security`] reads further ones if a listener has SASL, or if there is an authorizer.
 //!
-//! **Invariant:** each variable has its effect, is refused, or is named in a note for the log.
+//! **Invariant:** each variable has its effect, is refused, or is named in a log message.
 
 mod container;
 mod listeners;

@@ -12,8 +12,8 @@ struct Limit {
     of: fn(&mut Config) -> &mut ByteSize,
 }
 
-/// No workload reaches all limits at once. Those of writes, reads and replication leave room for connections, partitions and the
-/// program itself.
+/// No workload reaches all limits at once. Those of writes, reads and replication leave memory for connections,
+/// partitions and the program itself.
 const LIMITS: [Limit; 13] = [
     // Half of the memory for all requests, which is an eighth.
     Limit { key: "limits.request_bytes", part: 16, of: |config| &mut config.limits.request_bytes },

@@ -124,7 +124,7 @@ section! {
         tls: ServerTls = ServerTls::default();
         /// SASL for the clients of this listener.
         sasl: Sasl = Sasl::default();
-        /// The maximum number of connections to this listener, in addition to `limits.connections`. It keeps room for
+        /// The maximum number of connections to this listener, in addition to `limits.connections`. It leaves slots for
         /// the clients of other listeners.
         connections: u32 = 1_000_000, 1..=1_000_000;
         /// New connections to this listener per second. Further ones wait. Default: no limit.

@@ -62,7 +62,7 @@ pub(crate) struct Name {
 unsafe impl Send for Name {}
 
 impl Name {
-    /// `GSS_C_NO_NAME`, or a place for a name from the library.
+    /// `GSS_C_NO_NAME`, or an output parameter for a name from the library.
     pub fn none(library: &'static Library) -> Self {
         Self { library, handle: null_mut() }
     }

@@ -28,7 +28,7 @@ pub struct CheckedOffsets {
     pub offsets: Vec<OffsetToCommit>,
     /// The error of each partition, by topic, in request order. `NONE` for those that are passed to the coordinator.
     codes: Vec<Vec<ErrorCode>>,
-    /// The topic, the place in it, and the index in `offsets`.
+    /// The topic, the index in it, and the index in `offsets`.
     places: Vec<(usize, usize, usize)>,
 }
 
@@ -71,8 +71,8 @@ impl CheckedOffsets {
         checked
     }
 
-    /// Passes the offsets to the coordinator, and notes its result for each of them. Returns the answer that follows when they
-    /// are stored. `code` converts errors for the client's version.
+    /// Passes the offsets to the coordinator, and records its result for each of them. Returns the answer that follows
+    /// when they are stored. `code` converts errors for the client's version.
     pub(super) fn commit(
         &mut self,
         call: &Call,

@@ -270,7 +270,8 @@ async fn run(
             (false, false) => None,
         };
         let waits_since = (wait_for == WaitFor::Memory || !pause.is_zero()).then(Instant::now);
-        // Clients that do not authenticate lose their place. The time for processing their requests does not count.
+        // Clients that do not authenticate lose their connection slot. The time for processing their requests does not
+        // count.
         let newcomer = match dispatch.newcomer() {
             Ok(newcomer) => newcomer.filter(|_| requests.is_empty()),
             Err(close) => return close.into(),
@@ -316,7 +317,8 @@ async fn run(
     }
 }
 
-/// Whether nothing is left to do for a client that has disconnected. One that has not authenticated loses its place at once.
+/// Whether nothing is left to do for a client that has disconnected. One that has not authenticated loses its
+/// connection slot at once.
 fn is_finished(requests: &Requests, reader: &mut FrameReader, stream: &mut ClientStream) -> bool {
     reader.is_unauthenticated || (requests.is_empty() && !reader.has_frame() && stream.is_exhausted())
 }

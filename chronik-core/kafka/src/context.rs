@@ -112,7 +112,7 @@ impl ConnectionContext {
         self.is_own_command.load(Ordering::Relaxed)
     }
 
-    /// Notes that the client takes no more responses.
+    /// Records that the client takes no more responses.
     pub fn set_closed(&self) {
         self.is_closed.store(true, Ordering::Relaxed);
     }

@@ -196,7 +196,7 @@ impl FetchSessions {
         self.partitions.load(Ordering::Relaxed) + partitions <= self.partitions_max
     }
 
-    /// `None` if there is no slot or no room.
+    /// `None` if there is no slot or the session would exceed the budget.
     fn create(&self, request: &SessionRequest, now: Timestamp) -> Option<InSession> {
         let partitions = request.targets.len();
         if self.len() >= self.slots || !self.has_room_for(partitions) {

@@ -155,7 +155,7 @@ impl FirstBatches {
         }
     }
 
-    /// Notes that this later batch gets [`Awaited::Retry`].
+    /// Records that this later batch gets [`Awaited::Retry`].
     fn note_retry(&self, key: &Key, header: &Header) {
         if let Some(refusal) = lock(&self.refusals).by_key.get_mut(key) {
             refusal.retried_distance = refusal.distance_to(header);
@@ -228,7 +228,7 @@ fn is_first_use(broker: &Broker, partition: &Partition, producer: ProducerId) ->
     is_complete && status.log_end == Offset::ZERO && broker.producer_ids.is_newer_than(producer, log.topic)
 }
 
-/// Notes that a batch for this replica was not appended.
+/// Records that a batch for this replica was not appended.
 pub(super) fn note_refused(broker: &Broker, partition: &Partition, header: &Header, code: ErrorCode) {
     if !header.is_idempotent() {
         return;
@@ -263,7 +263,7 @@ pub(super) fn note_refused_data(broker: &Broker, topic: &TopicRef, data: &Partit
     broker.first_batches.note((header.producer_id, topic, data.index), &header, code, broker.runtime.monotonic());
 }
 
-/// Notes the batches that a fault rule has refused. `is_refused` gets the name of a topic and a partition.
+/// Records the batches that a fault rule has refused. `is_refused` gets the name of a topic and a partition.
 pub fn note_refused_by_rule(
     broker: &Broker,
     request: &ProduceRequest,

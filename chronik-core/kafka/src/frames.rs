@@ -20,8 +20,8 @@ use std::io;
 const READ_BYTES_MIN: usize = 16 * 1024;
 /// The largest read buffer. The first step of a large frame must hold all that was read before.
 const READ_BYTES_MAX: usize = FRAME_STEP_BYTES;
-/// A read has room for this number of frames like the last one. Producers have several requests in flight, and requests that
-/// are read together are also answered with one system call.
+/// A read has capacity for this number of frames like the last one. Producers have several requests in flight, and
+/// requests that are read together are also answered with one system call.
 const FRAMES_PER_READ: usize = 4;
 /// The first buffer of a large frame, until the connection has sent a complete large frame. Later buffers are four
 /// times the bytes that have arrived. After a complete large frame, the first buffer has its size, so that the frames

@@ -38,7 +38,8 @@ impl Default for LateRequests {
     }
 }
 
-/// Notes a request, and returns whether it must have no effect. The client must be authorized for the transactional id.
+/// Records a request, and returns whether it must have no effect. The client must be authorized for the transactional
+/// id.
 pub(super) fn is_late(call: &Call, kind: Kind, id: &str, producer: Identity) -> bool {
     let connection = &call.context.connection;
     if connection.number == NO_CONNECTION {

@@ -1,4 +1,5 @@
-//! Names the configured limit behind an error code of a coordinator. Most of their responses have no room for a message.
+//! Names the configured limit behind an error code of a coordinator. Most of their responses have no field for a
+//! message.
 
 use chronik_config::Config;
 use chronik_proto_kafka::ErrorCode;

@@ -122,7 +122,7 @@ impl Requests {
         self.effect.as_ref().is_some_and(Effect::is_reported)
     }
 
-    /// Takes the responses that are complete and whose turn it is.
+    /// Takes the responses that are complete and next in the order.
     pub fn take_answers(&mut self) -> Answers {
         let mut answers = Answers::default();
         while let Some(front) = self.pending.pop_front_if(|front| matches!(front.work, Work::Ready(_))) {

@@ -126,7 +126,7 @@ pub struct Begun {
     remote: Arc<Remote>,
     /// The registration of this process, in a cluster.
     pub broker_epoch: Option<Offset>,
-    /// Notified when a log has refused records because there is no room.
+    /// Notified when a log has refused records because there is no free space.
     no_room: Arc<Notify>,
     coordinator_snapshots: snapshot::Settings,
     compaction: compaction::Timing,

@@ -31,7 +31,7 @@ pub trait ReplicaObserver: Send + Sync {
     fn changed(&self, status: ReplicaStatus);
     /// From now on the replica uses these settings.
     fn flush_set(&self, flush: Flush);
-    /// These records are kept aside as far as that is possible, and are truncated next.
+    /// These records are saved as far as that is possible, and are truncated next.
     fn kept_aside(&self, _offsets: Range<Offset>) {}
 }
 
@@ -42,6 +42,6 @@ pub trait LogObserver: Send + Sync {
     fn options(&self, options: OpenOptions) -> OpenOptions;
     /// Returns the log that the replica uses instead of this one.
     async fn opened(&self, id: LogId, log: Arc<dyn Wal>) -> Arc<dyn Wal>;
-    /// The log is about to be deleted or set aside, or is left on an offline disk.
+    /// The log is about to be deleted or quarantined, or is left on an offline disk.
     fn removed(&self, id: LogId);
 }

@@ -7,8 +7,8 @@
 //! | has state that cannot be rebuilt | [`Runtime::spawn_essential`] | the node hands over and stops |
 //! | is short | [`Runtime::spawn`] | it is only reported |
 //!
-//! Locks stay usable after a panic: see [`lock`]. A loop that begins again must first undo what its last run has left, such as an
-//! obstacle.
+//! Locks stay usable after a panic: see [`lock`]. A loop that begins again must first undo what its last run has left,
+//! such as a demotion reason.
 //!
 //! The simulator's runtime passes each panic on, which fails the run. So tokio's clock, which is used only after a panic, never
 //! affects a simulation.

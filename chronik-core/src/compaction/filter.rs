@@ -10,7 +10,7 @@ use crate::batch::{Header, NotARecord, Record, Records, put_varint};
 use crate::ids::Offset;
 use crate::time::Timestamp;
 
-/// What remains of a batch.
+/// The result of filtering a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Remains {
     /// Every record. The batch is unchanged.

@@ -24,7 +24,7 @@ const STEP: usize = 4;
 /// Smaller maps need not grow.
 const GROWS_FROM: usize = 4096;
 
-/// The map has no place for another key.
+/// The map has no capacity for another key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the key map is full")]
 pub struct Full;
@@ -42,8 +42,8 @@ pub struct KeyMap {
 }
 
 impl KeyMap {
-    /// An empty map for the records from `from` on. It has room for `keys` keys, unless that takes more than `bytes_max`
-    /// bytes. `seed` must not be predictable.
+    /// An empty map for the records from `from` on. It has capacity for `keys` keys, unless that takes more than
+    /// `bytes_max` bytes. `seed` must not be predictable.
     pub fn new(from: Offset, keys: u64, bytes_max: u64, seed: [u8; 16]) -> Self {
         let (used, of) = USED_MAX;
         let wanted = (keys / used as u64 + 1).saturating_mul(of as u64);
@@ -101,7 +101,7 @@ impl KeyMap {
         (u128::from(first) << 64 | u128::from(hasher.finish())) & !DISTANCE_MASK
     }
 
-    /// The place of the entry with this hash, or of the empty entry where it belongs.
+    /// The index of the entry with this hash, or of the empty entry where it belongs.
     fn find(&self, hash: u128) -> usize {
         let mut place = (((hash >> 64) * self.entries.len() as u128) >> 64) as usize;
         while self.entries[place] != 0 && self.entries[place] & !DISTANCE_MASK != hash {

@@ -99,7 +99,7 @@ impl Rewriter {
         self.filter.keeps_tombstones_from = self.filter.keeps_tombstones_from.min(offset);
     }
 
-    /// Passes on what remains of the batch, and of the removed batches before it.
+    /// Passes on the retained part of the batch, and of the removed batches before it.
     pub fn add(&mut self, batch: Batch, codecs: &impl Codecs, out: &mut Vec<Batch>) -> Result<(), Unreadable> {
         let header = &batch.header;
         let is_control = header.attributes.is_control();

@@ -2,10 +2,10 @@
 //!
 //! | Order | Case | Steps |
 //! |---|---|---|
-//! | 1 | a spare was promoted | [`Step::Demote`] if another node leads |
+//! | 1 | a stale copy was promoted | [`Step::Demote`] if another node leads |
 //! | 2 | a loss is accepted | [`Step::Promote`] for the best log |
-//! | 3 | a disk of the replica is lost | [`Step::Leave`] or [`Step::Offer`], the removal of a spare that is in the way, [`Step::Refill`] |
-//! | 4 | there is a spare | [`Step::Verify`], and then [`Step::Delete`] or [`Step::SetAside`] |
+//! | 3 | a disk of the replica is lost | [`Step::Leave`] or [`Step::Offer`], the removal of a stale copy that is in the way, [`Step::Refill`] |
+//! | 4 | there is a stale copy | [`Step::Verify`], and then [`Step::Delete`] or [`Step::SetAside`] |
 //! | 5 | the replica moves | [`Step::Truncate`] for a copy that differs, [`Step::Copy`] |
 
 use super::cover::{Basis, Covered, Uncovered};
@@ -88,15 +88,15 @@ pub struct Lost {
     pub is_given_up: bool,
     /// Its topic has the built-in engine.
     pub needs_disk: bool,
-    /// The disk with room for a new log. One without a spare is preferred.
+    /// The disk with space for a new log. One without a stale copy is preferred.
     pub target: Option<Number>,
 }
 
-/// What the task of a replica's moves wants. Only that task removes listed spares of an open replica.
+/// What the task of a replica's moves wants. Only that task removes listed stale copies of an open replica.
 #[derive(Clone, Debug, Default)]
 pub struct Moving {
     pub to: Option<Place>,
-    /// The log in that place is not that of the serving log from this offset on.
+    /// The log in that location is not that of the serving log from this offset on.
     pub differs_from: Option<Offset>,
 }
 
@@ -104,11 +104,11 @@ pub struct Moving {
 pub struct Facts {
     pub replica: Replica,
     pub copies: Vec<Copy>,
-    /// The places that are recorded for the replica, and have no log or are offline.
+    /// The locations that are recorded for the replica, and have no log or are offline.
     pub gone: Vec<Place>,
-    /// Why another of its places could not be examined.
+    /// Why another of its locations could not be examined.
     pub unexamined: Option<(Place, String)>,
-    /// The disks that lack room.
+    /// The disks that lack space.
     pub full: Vec<Place>,
     /// The serving log is open, and its replica is not offline.
     pub works: bool,
@@ -118,11 +118,11 @@ pub struct Facts {
     pub moving: Option<Moving>,
     /// An operator accepts a loss. It has the highest start that the other nodes know.
     pub order: Option<Offset>,
-    /// The listed log is a promoted spare, and has not led yet.
+    /// The listed log is a promoted stale copy, and has not led yet.
     pub is_promoted: bool,
 }
 
-/// A test for cover.
+/// A redundancy check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Test {
     pub place: Place,
@@ -136,9 +136,9 @@ pub struct Test {
 #[derive(Clone, Debug, Default)]
 pub struct Tried {
     pub tests: Vec<(Test, Result<Covered, Uncovered>)>,
-    /// A move has just compared the log in this place with the serving log, in this epoch.
+    /// A move has just compared the log in this location with the serving log, in this epoch.
     pub compared: Option<(Place, LeaderEpoch)>,
-    /// The engines that cannot set a log aside.
+    /// The engines that cannot quarantine a log.
     pub without_remains: Vec<Place>,
 }
 
@@ -154,12 +154,12 @@ pub enum Wait {
     MayBeAhead,
     #[error("fits on no other disk: each is offline, cordoned, or would be fuller than chronik.move.disk.percent")]
     NoRoom,
-    #[error("keeps its spare log in {0} until it is in sync")]
+    #[error("keeps its stale copy in {0} until it is in sync")]
     NotInSync(Place),
-    #[error("keeps its spare log in {0} until the damage of the partition is repaired")]
+    #[error("keeps its stale copy in {0} until the damage of the partition is repaired")]
     Repair(Place),
     #[error(
-        "has a spare log in {0} with records that the partition lacks, and that engine cannot set it aside. To give them up, \
+        "has a stale copy in {0} with records that the partition lacks, and that engine cannot quarantine it. To give them up, \
          start the node with --delete-log and the id of that log"
     )]
     CannotSetAside(Place),
@@ -173,25 +173,26 @@ pub enum Step {
     Serve,
     /// Let the controller stop counting on the replica, unless the partition has left this epoch.
     Leave(LeaderEpoch),
-    /// Like [`Self::Leave`], but the election compares all logs, and waits for the spare that is promoted next.
+    /// Like [`Self::Leave`], but the election compares all logs, and waits for the stale copy that is promoted next.
     Offer(LeaderEpoch),
-    /// Continue with only these disks, which have no spare. The logs on others become former ones.
+    /// Continue with only these disks, which have no stale copy. The logs on others become former ones.
     Refill(Vec<Number>),
-    /// Let the spare on this disk serve, without its records below the offset. Without a spare, the replica gets an empty log.
+    /// Let the stale copy on this disk serve, without its records below the offset. Without a stale copy, the replica
+    /// gets an empty log.
     Promote(Number, Offset),
     /// Return to the logs from before the promotion.
     Demote,
     /// The promoted log stays.
     Confirm,
-    /// Stop looking for the replica in this place.
+    /// Stop looking for the replica in this location.
     Unlist(Place),
     Verify(Test),
     Delete(Covered),
-    /// Remove the covered end of a move's copy.
+    /// Remove the redundant end of a move's copy.
     Truncate(Covered),
-    /// Turn the spare into remains.
+    /// Quarantine the stale copy.
     SetAside(Place),
-    /// Copy the serving log to this place, and hand over.
+    /// Copy the serving log to this location, and hand over.
     Copy(Place),
     Wait(Wait),
 }
@@ -205,7 +206,8 @@ impl Facts {
         self.copies.iter().find(|copy| copy.kind == Kind::Serving)
     }
 
-    /// Then the marks decide, since a former log can have a higher mark than a newer log in that engine.
+    /// Then the copy roles decide, since a former log can have a higher number in its role than a newer log in that
+    /// engine.
     fn is_in_other_engine(&self) -> bool {
         let places = self.copies.iter().map(|copy| &copy.place).chain(self.unexamined.iter().map(|(place, _)| place));
         places.chain(&self.gone).any(|place| place.disk().is_none())
@@ -217,7 +219,7 @@ impl Facts {
         known.max().filter(|_| !self.replica.has_uploads).unwrap_or_default()
     }
 
-    /// `None` unless a spare is the best log.
+    /// `None` unless a stale copy is the best log.
     pub(super) fn promotion(&self) -> Option<Step> {
         // A damaged log may open after it was salvaged.
         let damaged = || self.copies.iter().find(|copy| !copy.is_readable);
@@ -294,8 +296,8 @@ fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, targ
     }
 }
 
-/// The operator has given up the disk, and the other replicas may wait for this one. A spare must not win a clean election, so it
-/// is promoted only after the controller has stopped to count on the records.
+/// The operator has given up the disk, and the other replicas may wait for this one. A stale copy must not win a clean
+/// election, so it is promoted only after the controller has stopped to count on the records.
 fn before_election(facts: &Facts, target: Option<Number>) -> Step {
     let replica = &facts.replica;
     match facts.promotion() {
@@ -338,11 +340,12 @@ fn during_move(facts: &Facts, tried: &Tried, Moving { to, differs_from }: &Movin
     }
 }
 
-/// The next step towards the removal of a spare's records from this offset on.
+/// The next step towards the removal of a stale copy's records from this offset on.
 fn removal(facts: &Facts, tried: &Tried, copy: &Copy, from: Offset) -> Step {
     let (replica, place) = (&facts.replica, copy.place.clone());
     let has_own_cover = facts.works && (replica.is_in_sync || replica.is_kept);
-    // Otherwise the spare stays until the serving log has its records, because the other replicas may still be lost.
+    // Otherwise the stale copy stays until the serving log has its records, because the other replicas may still be
+    // lost.
     let is_in_the_way = facts.lost.is_some() || facts.full.contains(&place);
     let peer = match replica.leader {
         _ if has_own_cover => None,
@@ -372,7 +375,7 @@ fn removal(facts: &Facts, tried: &Tried, copy: &Copy, from: Offset) -> Step {
         Some(Ok(covered)) if covered.holds(copy, replica.leader_epoch) => Step::Delete(covered.clone()),
         None | Some(Ok(_)) => Step::Verify(test),
         Some(Err(uncovered)) if uncovered.awaits_repair && !replica.is_kept => Step::Wait(Wait::Repair(place)),
-        // An operator can discard remains, and so make room.
+        // An operator can discard a quarantined log, and so free space.
         Some(Err(_)) if !has_own_cover && facts.lost.is_none() && peer.is_none() => Step::Wait(Wait::NotInSync(place)),
         Some(Err(_)) if has_remains => Step::SetAside(place),
         Some(Err(_)) => Step::Wait(Wait::CannotSetAside(place)),

@@ -1,7 +1,7 @@
-//! Whether a copy is *covered*: an in-sync replica or the store has just been read intact over its offsets, with the same
-//! leader epochs. The host reads what [`Cover::next`] asks for, and passes it on as [`Span`]s.
+//! Whether a copy is *redundant*: an in-sync replica or the store has just been read intact over its offsets, with the
+//! same leader epochs. The host reads what [`Cover::next`] asks for, and passes it on as [`Span`]s.
 //!
-//! Two kinds of offsets need no cover: those below the partition's start, and a tail that was never committed.
+//! Two kinds of offsets need not be redundant: those below the partition's start, and a tail that was never committed.
 
 use super::{Copy, Place};
 use crate::batch::Header;
@@ -12,7 +12,7 @@ use std::ops::Range;
 
 /// After every offset.
 pub const END: Offset = Offset(i64::MAX);
-/// The uncovered ranges that are named. Further ones are joined with the last.
+/// How many of the ranges that are not redundant are named. Further ones are joined with the last.
 const RANGES_MAX: usize = 100;
 
 /// What a log has at some offsets.
@@ -194,10 +194,12 @@ impl Cover {
             (Filler(_) | Deleted | Absent, _) => return true,
             (_, Deleted) => true,
             (_, Damaged) => return false,
-            // A rebuild has given these records up. A plug-in cannot keep remains, so its log would block the move back.
+            // A rebuild has given these records up. A plug-in cannot quarantine it, so its log would block the move
+            // back.
             (Damaged, Filler(_)) if self.copy.is_readable && self.copy.place.disk().is_none() && is_lossless => true,
             (Damaged, Filler(_)) if !compacts => return false,
-            // A damaged part cannot be compared. Intact records cover it only if no unclean election has happened since.
+            // A damaged part cannot be compared. Intact records make it redundant only if no unclean election has
+            // happened since.
             (Damaged, Filler(_) | Records(_) | Marker(_)) if !is_lossless => return false,
             (Damaged, Filler(_) | Records(_) | Marker(_)) => true,
             (Records(own), Records(other)) | (Marker(own), Marker(other)) => own == other,
@@ -251,7 +253,8 @@ mod tests {
         (1..).zip(log.chars()).map(|(end, letter)| Span { end: Offset(end), content: content(letter) }).collect()
     }
 
-    /// The uncovered offsets of a copy that knows its first record to be committed. `None` if it is covered.
+    /// The offsets that are not redundant, of a copy that knows its first record to be committed. `None` if the copy is
+    /// redundant.
     fn uncovered(own: &str, other: &str, basis: Basis) -> Option<Vec<i64>> {
         uncovered_in(Place::Disk(1), own, other, basis)
     }

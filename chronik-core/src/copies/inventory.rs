@@ -80,7 +80,7 @@ pub struct Examined {
     /// `None` if it cannot be opened, or is not a log of this replica.
     pub extent: Option<Extent>,
     pub damaged: Vec<Range<i64>>,
-    /// It is the spare that the node would promote.
+    /// It is the stale copy that the node would promote.
     pub is_promotable: bool,
     /// It is the copy of a move, and `--serve-copy` can serve it.
     pub is_servable_copy: bool,
@@ -104,7 +104,7 @@ impl Examined {
     }
 }
 
-/// A place that may have a copy.
+/// A location that may have a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unexamined {
     /// `None` for the whole node.
@@ -112,7 +112,7 @@ pub struct Unexamined {
     pub why: String,
     /// The serving log was there when the disk failed, and the node has run since.
     pub had: Option<Extent>,
-    /// What is mounted there has logs. They become spares if it replaces the disk.
+    /// What is mounted there has logs. They become stale copies if it replaces the disk.
     pub has_logs: bool,
     /// It is a disk that may have the serving log. The replica uses no other log instead, unless that disk is given up.
     #[serde(default)]
@@ -135,7 +135,7 @@ pub struct Holding {
 }
 
 impl Holding {
-    /// `name` returns the name of a place for operators.
+    /// `name` returns the name of a location for operators.
     pub fn of(facts: &Facts, name: impl Fn(&Place) -> String) -> Self {
         let mut holding = Self { lossy_epoch: facts.replica.lossy_epoch.map(|epoch| epoch.0), ..Self::default() };
         let promotion = facts.promotion();

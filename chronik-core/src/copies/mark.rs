@@ -1,6 +1,7 @@
-//! Which log of a replica has its records, if several places have one. Each log stores a [`Mark`] among its values.
+//! Which log of a replica has its records, if several locations have one. Each log stores a [`Mark`] among its values.
 //!
-//! A handover writes the marks in this order. From step 2 until the new log serves, both logs hold every acknowledged record.
+//! A handover writes the copy roles in this order. From step 2 until the new log serves, both logs hold every
+//! acknowledged record.
 //!
 //! | Step | Former log | New log |
 //! |---|---|---|
@@ -11,7 +12,7 @@
 //! | 4 | `copy` | |
 //! | instead of 3, if the new log fails | `serves N+2` | |
 //!
-//! A log that leaves a full disk gets none of these marks. The list of the disks decides then.
+//! A log that leaves a full disk gets none of these roles. The list of the disks decides then.
 
 /// The number of a log that replaces an absent one is the position of the metadata, shifted by this. Handovers count in the
 /// lower bits.
@@ -20,7 +21,7 @@ pub const POSITION_SHIFT: u32 = 24;
 /// The role of a log among those of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Mark {
-    /// The log has never had a second one, or is a copy that was just created.
+    /// The log has never had a future log, or is a copy that was just created.
     None,
     /// The log may lack records.
     Copy,

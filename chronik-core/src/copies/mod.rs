@@ -1,12 +1,12 @@
 //! Decides about the copies of a replica's records: which log serves, repairs, is copied, is kept or is deleted.
 //!
-//! A copy is deleted, truncated or overwritten only if it is *covered*, or for a committed deletion of its records, or by an
-//! operator's order that names it. The manual's page `copies.md` has the kinds and the rules.
+//! A copy is deleted, truncated or overwritten only if it is *redundant*, or for a committed deletion of its records,
+//! or by an operator's order that names it. The manual's page `copies.md` has the kinds and the rules.
 //!
 //! - [`mark`]: which of a replica's logs has its records.
 //! - [`choice`]: the next step for the logs of one replica.
 //! - [`cover`]: whether an in-sync replica or the store has the records of a copy.
-//! - [`remains`]: when a log that was set aside is deleted.
+//! - [`remains`]: when a quarantined log is deleted.
 //! - [`inventory`] and [`loss`]: which copies exist before an operator accepts a loss, and what is lost.
 
 pub mod choice;
@@ -24,7 +24,7 @@ use crate::metadata::engines::BUILT_IN;
 use mark::Mark;
 use std::fmt;
 
-/// Between the engine's name and the number in the name of a place. No name of an engine has these characters.
+/// Between the engine's name and the number in the name of a location. No name of an engine has these characters.
 const BEFORE_NUMBER: &str = " (disk ";
 
 /// Where a node can have one log of a replica. It is displayed with the name that messages and released signatures use.
@@ -37,12 +37,12 @@ pub enum Place {
 }
 
 impl Place {
-    /// The place of an engine. For the built-in one, it is the data directory.
+    /// The location of an engine. For the built-in one, it is the data directory.
     pub fn of_engine(name: &str) -> Self {
         if name == BUILT_IN { Self::Disk(DATA_DIRECTORY) } else { Self::Engine(name.to_owned()) }
     }
 
-    /// The place that is displayed like this. It is only for names that come from outside the node.
+    /// The location that is displayed like this. It is only for names that come from outside the node.
     pub fn named(name: &str) -> Self {
         let number = || name.strip_prefix(BUILT_IN)?.strip_prefix(BEFORE_NUMBER)?.strip_suffix(')')?.parse().ok();
         number().map_or_else(|| Self::of_engine(name), Self::Disk)
@@ -55,7 +55,7 @@ impl Place {
         }
     }
 
-    /// `None` for a place in another engine than the built-in one.
+    /// `None` for a location in another engine than the built-in one.
     pub fn disk(&self) -> Option<Number> {
         match self {
             Self::Disk(number) => Some(*number),
@@ -75,13 +75,13 @@ impl fmt::Display for Place {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Kind {
-    /// The log that the list of disks and the marks name.
+    /// The log that the list of disks and the copy roles name.
     Serving,
     /// Any other log of the replica. It repairs the serving log, and serves only when a loss is accepted.
     Spare,
     /// The objects that the partition's pointer names.
     Upload,
-    /// What was set aside for the operator. It neither serves nor repairs.
+    /// A log that was quarantined for the operator. It neither serves nor repairs.
     Remains,
 }
 
@@ -90,7 +90,7 @@ pub enum Kind {
 pub struct Copy {
     pub place: Place,
     pub kind: Kind,
-    /// The node looks at this log when it opens the replica. A spare that is not listed is a *former* log.
+    /// The node looks at this log when it opens the replica. A stale copy that is not listed is a *former* log.
     pub is_listed: bool,
     /// If this is false, the log cannot be opened because it is damaged, and the fields below are unknown.
     pub is_readable: bool,

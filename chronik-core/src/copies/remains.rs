@@ -1,17 +1,17 @@
-//! Decides about *remains*: logs that were set aside. Only cover, their topic's erasure or an operator deletes them.
+//! Decides about *quarantined logs*. One is deleted only if it is redundant, if its topic is erased, or by an operator.
 //!
-//! A stale log ([`crate::compaction`]) is intact, and stays a spare while its replica is filled again. A disk has only one log of
-//! a replica, so it waits among the remains. It is put back if the partition loses its leader.
+//! A stale log ([`crate::compaction`]) is intact, and counts as a stale copy while its replica is filled again. A disk
+//! has only one log of a replica, so it is quarantined meanwhile. It is put back if the partition loses its leader.
 
 use super::Copy;
 use super::cover::{Basis, END};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::metadata::Image;
 
-/// The value of a log that was set aside as stale: its end at that time, in eight bytes of network order.
+/// The value of a log that was quarantined as stale: its end at that time, in eight bytes of network order.
 pub const STALE_KEY: &str = "stale";
 
-/// One folder of remains.
+/// The folder of one quarantined log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remains {
     /// It has the offsets of the batches that can be found. Without any, it is not readable.
@@ -21,12 +21,12 @@ pub struct Remains {
     pub has_unknown_end: bool,
     /// The metadata has had its topic. So it is not an older copy that merely lacks the topic.
     pub is_topic_known: bool,
-    /// It was set aside as stale, and ends where it did then.
+    /// It was quarantined as stale, and ends where it did then.
     pub is_spare: bool,
 }
 
 impl Remains {
-    /// The copy that a test compares. An unknown end needs the rest of the replica.
+    /// The copy that a redundancy check compares. An unknown end needs the rest of the replica.
     pub fn to_test(&self) -> Copy {
         Copy { is_readable: true, end: if self.has_unknown_end { END } else { self.copy.end }, ..self.copy.clone() }
     }
@@ -37,7 +37,7 @@ impl Remains {
 pub struct Local {
     /// It has an open replica of the partition.
     pub works: bool,
-    /// The disk of the remains is full, or the replica waits for a disk with room.
+    /// The disk of the quarantined log is full, or the replica waits for a disk with space.
     pub lacks_room: bool,
     /// The epoch in which an only copy has continued after its disk was given up.
     pub lossy_epoch: Option<LeaderEpoch>,
@@ -47,17 +47,17 @@ pub struct Local {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// No test is possible now.
+    /// No redundancy check is possible now.
     Wait,
-    /// No test will be possible. An operator decides.
+    /// No redundancy check will be possible. An operator decides.
     Report,
     /// The partition has no leader, and this node no replica. The operator must know of them before a loss is accepted.
     ReportLastCopy,
-    /// The partition has no leader, and these remains of a stale log reach further than the log that has replaced them.
+    /// The partition has no leader, and this quarantined stale log reaches further than the log that has replaced it.
     PutBack,
     /// The topic was erased.
     Erase,
-    /// Delete the remains if this node, or else the serving log, covers them.
+    /// Delete the quarantined log if this node, or else the serving log, has its records.
     Verify(Option<NodeId>, Basis),
 }
 

@@ -1,7 +1,7 @@
 //! Whether a disk that works can take a new replica.
 //!
-//! Measurements show a lack of room or of inodes in advance. Any other cause, such as a quota or a permission, shows when a log
-//! cannot be created.
+//! Measurements show a lack of space or of inodes in advance. Any other cause, such as a quota or a permission, shows
+//! when a log cannot be created.
 
 use crate::room::Room;
 use crate::time::Monotonic;

@@ -1,4 +1,4 @@
-//! The disks of one node. A disk is a place for logs: the metadata does not name it.
+//! The disks of one node. A disk is a log location: the metadata does not name it.
 //!
 //! - [`fitness`]: whether a disk can take a new replica.
 //! - [`identity`]: which disk a configured directory holds, and whether it may be used.

@@ -89,7 +89,7 @@ pub enum HostEffect<K> {
     Trim {
         upto: Offset,
     },
-    /// The follower's log has refused records because there is no room.
+    /// The follower's log has refused records because there is no free space.
     NoRoom,
     /// The log has failed. Reported once.
     Failed {

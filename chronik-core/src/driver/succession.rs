@@ -45,7 +45,7 @@ impl<K> PartitionDriver<K> {
         leader.filter(|_| follower.phase() == Phase::Streaming && self.succession.ended != Some(follower.epoch()))
     }
 
-    /// Notes a message which shows that this follower's leader is in a later epoch.
+    /// Records a message which shows that this follower's leader is in a later epoch.
     pub(super) fn note_end_of_stream(&mut self, from: NodeId, message: &Message) {
         let Role::Follower(follower, Some(leader)) = &self.role else { return };
         let epoch = match message {

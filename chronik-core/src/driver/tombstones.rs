@@ -12,7 +12,8 @@ impl<K> PartitionDriver<K> {
         self.leader()?.replicas().tombstones_needed_from(now)
     }
 
-    /// Notes the removal. The host then saves a checkpoint, replaces the segments, and calls [`Self::end_tombstone_removal`].
+    /// Records the removal. The host then saves a checkpoint, replaces the segments, and calls
+    /// [`Self::end_tombstone_removal`].
     pub fn begin_tombstone_removal(&mut self, removal: &Removal) {
         self.removing_tombstones_end = removal.end;
         match &mut self.role {

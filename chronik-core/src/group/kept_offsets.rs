@@ -106,7 +106,7 @@ impl<K> Coordinator<K> {
         self.move_offsets(&topic.name, is_its, Some(&kept_name(topic.id)), |_, _| false);
     }
 
-    /// Gives kept offsets this name, or deletes them. Commits since the restore stay.
+    /// Gives the offsets of a soft-deleted topic this name, or deletes them. Commits since the restore stay.
     fn release_offsets(&mut self, id: TopicId, name: Option<&str>) {
         let has_newer = |group: &Group<K>, partition| {
             let present = name.and_then(|name| group.offsets.get(name, partition));

@@ -292,8 +292,9 @@ fn wrong_epoch<P: Protocol>(member: &P::Member) -> GroupError {
     }
 }
 
-/// Checks the epoch of a member of a roster. A commit with an older epoch is valid for partitions that the member had then
-/// (KIP-1251). Otherwise clients would fail during each rebalance. `held_since` returns the epoch in which it got a partition.
+/// Checks the epoch of a member of a consumer, share or streams group. A commit with an older epoch is valid for
+/// partitions that the member had then (KIP-1251). Otherwise clients would fail during each rebalance. `held_since`
+/// returns the epoch in which it got a partition.
 fn check_member_epoch<P: Protocol>(
     group: &Roster<P>,
     commit: &Commit,

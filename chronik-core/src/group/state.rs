@@ -78,7 +78,7 @@ pub struct Group<K> {
     pub storing: Option<i32>,
     /// The members of the new protocol, and classic ones in their group. Such a group has no classic state.
     pub consumers: ConsumerGroup,
-    /// The members of a share group, and of a streams group. At most one of the three rosters has records.
+    /// The members of a share group, and of a streams group. At most one of the three sets of members has records.
     pub share: ShareGroup,
     pub streams: StreamsGroup,
     /// The committed offsets.
@@ -161,7 +161,7 @@ impl<K> Group<K> {
         }
     }
 
-    /// The records of the rosters, in the order of their keys.
+    /// The records of the group members, in the order of their keys.
     pub fn roster_records(&self) -> impl Iterator<Item = AnyChange> {
         let consumers = self.consumers.records().map(AnyChange::Consumer);
         consumers

@@ -248,7 +248,7 @@ impl<K> Coordinator<K> {
         self.effects.extend(self.journal.write_in_parts(group, changes, on_commit, apply));
     }
 
-    /// Undoes a write. Returns its group if it had records of a roster.
+    /// Undoes a write. Returns its group if it had records of group members.
     pub(super) fn not_stored(&mut self, ticket: u64, error: GroupError, now: Now) -> Option<String> {
         let Completed { owner, changed, follow_up } =
             self.journal.fail(ticket, |change| apply(&mut self.groups, change))?;

@@ -113,9 +113,9 @@ pub enum Change {
     },
     /// The pointer to the remote tier has changed.
     Remote(LogId),
-    /// With its previous state. It may be kept, so that it can be restored.
+    /// With its previous state. It may be soft-deleted, so that it can be restored.
     TopicDeleted(Arc<Topic>),
-    /// A deleted topic is not kept any more.
+    /// A soft-deleted topic was erased.
     TopicErased(Arc<Topic>),
     /// The effective configuration of a topic has changed, or its undo state, or its mirror.
     TopicConfig(TopicId),

@@ -105,14 +105,15 @@ impl Image {
         self.overrides(&ConfigResource::AllBrokers).get(LAST_BACKUP)?.parse().ok().map(Timestamp)
     }
 
-    /// Notes in the metadata of a restored broker that it lacks the progress of some share groups.
+    /// Records in the metadata of a restored broker that it lacks the progress of some share groups.
     pub fn note_lost_shares(&mut self, now: Timestamp) -> Result<(), ApplyError> {
         let record = config_record(&ConfigResource::AllBrokers, SHARES_LOST, Some(now.0.to_string()));
         let position = self.position();
         self.apply(position.next, position.epoch, &record, &mut Delta::default())
     }
 
-    /// Whether a share group without a state must begin at the start of a log, because a restore may have lost its place.
+    /// Whether a share group without a state must begin at the start of a log, because a restore may have lost its
+    /// position.
     pub fn may_have_lost_shares(&self, now: Timestamp) -> bool {
         let restored = self.overrides(&ConfigResource::AllBrokers).get(SHARES_LOST).and_then(|ms| ms.parse().ok());
         restored.is_some_and(|ms: i64| now.0.saturating_sub(ms) < SHARES_LOST_DAYS * 86_400_000)

@@ -1,10 +1,12 @@
-//! Histories of the metadata, and the marks that say whose data a place holds and how new it is.
+//! Histories of the metadata, and the metadata positions that say whose data a storage location holds and how new it
+//! is.
 //!
 //! A **history** is one sequence of metadata records. A cluster begins with generation 0. A restore or a recovery keeps the
 //! cluster's id and begins another history, because its records differ from those that the former nodes have or still write.
 //!
-//! A **place** is a log, an engine's directory, a prefix in an object store or a backup. It stores the [`Mark`] of the
-//! metadata that wrote to it. Before a broker serves from a place, writes to it or deletes in it, it asks [`Image::standing`].
+//! A **storage location** is a log, an engine's directory, a prefix in an object store or a backup. It stores the
+//! [`Mark`] of the metadata that wrote to it. Before a broker serves from such a location, writes to it or deletes in
+//! it, it asks [`Image::standing`].
 
 use super::apply::ApplyError;
 use super::controller::{Decision, feature_level};
@@ -16,7 +18,8 @@ use crate::names;
 use prost::Message;
 use std::fmt;
 
-/// The feature from which on metadata and places may have marks that earlier releases cannot read or would not maintain.
+/// The feature from which on metadata and storage locations may have metadata positions that earlier releases cannot
+/// read or would not maintain.
 pub const MARKS: &str = "chronik.marks";
 
 /// Identifies a history among those of one cluster.
@@ -36,7 +39,7 @@ pub(super) struct Lineage {
     shared: Option<(History, Offset)>,
 }
 
-/// The state of the metadata that has written to a place.
+/// The state of the metadata that has written to a storage location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
     pub cluster_id: String,
@@ -45,7 +48,7 @@ pub struct Mark {
     pub position: Offset,
 }
 
-/// How a mark relates to the metadata.
+/// How a metadata position relates to the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// The metadata has all records that the writer had. So whatever the writer knew and the metadata lacks was deleted.
@@ -60,7 +63,7 @@ pub enum Standing {
     Foreign,
 }
 
-/// A history, as records and marks store it.
+/// A history, as records and metadata positions store it.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct HistoryId {
     #[prost(uint32, tag = "1")]
@@ -137,7 +140,7 @@ impl Mark {
         StoredMark { cluster_id, history, position: self.position.0 }.encode_to_vec()
     }
 
-    /// `None` if the bytes are not a mark. Fields that later releases add are skipped.
+    /// `None` if the bytes are not a metadata position. Fields that later releases add are skipped.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let StoredMark { cluster_id, history, position } = StoredMark::decode(bytes).ok()?;
         Some(Self { cluster_id, history: History::of(&history)?, position: Offset(position) })
@@ -169,12 +172,13 @@ impl Image {
         self.feature_level(MARKS) > 0
     }
 
-    /// The mark for a place that is written on the basis of this image, which must be committed.
+    /// The metadata position for a storage location that is written on the basis of this image, which must be
+    /// committed.
     pub fn mark(&self) -> Mark {
         Mark { cluster_id: self.cluster_id.to_string(), history: self.history(), position: self.position.next }
     }
 
-    /// Compares the mark of a place with this image.
+    /// Compares the metadata position of a storage location with this image.
     pub fn standing(&self, mark: &Mark) -> Standing {
         let Lineage { present, shared } = self.lineage;
         if mark.cluster_id != *self.cluster_id {

@@ -462,7 +462,7 @@ impl Image {
         self.topics.partitions()
     }
 
-    /// The number of topics and partitions, with the deleted ones that are kept.
+    /// The number of topics and partitions, with the soft-deleted ones.
     pub fn topics_and_partitions(&self) -> usize {
         self.topics.count() + self.topics.partitions() + self.kept.count() + self.kept.used().partitions
     }

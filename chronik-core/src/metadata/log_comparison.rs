@@ -81,7 +81,7 @@ impl Comparison {
         !self.candidates.is_empty()
     }
 
-    /// Notes that the log of an eligible replica may end before this high watermark.
+    /// Records that the log of an eligible replica may end before this high watermark.
     pub(super) fn expect(&mut self, node: NodeId, stored: StoredWatermark) {
         self.unverified.insert(node);
         if self.committed.is_none_or(|known| stored.is_after(known)) {

@@ -2,20 +2,20 @@
 //!
 //! A log stores a [`LogMark`] among its values. [`Image::judge_log`] compares it with the metadata:
 //!
-//! | The metadata | The mark | Verdict |
+//! | The metadata | The log identity | Verdict |
 //! |---|---|---|
 //! | any | of another cluster, or of a rival history | stray |
 //! | gives the node this replica | any other, or none | own |
 //! | adds the replica to the node | written for this addition | own |
 //! | adds it, or does not name it | of this node, and known to the metadata | removed |
-//! | adds it, or does not name it | any other, or none | stray; removed if the log is unmarked and has never had a record |
+//! | adds it, or does not name it | any other, or none | stray; removed if the log has no identity and has never had a record |
 
 use super::history::{Mark, Standing};
 use super::image::{Image, Partition};
 use crate::ids::{LogId, NodeId};
 use prost::Message;
 
-/// The key of the mark among the values of a log.
+/// The key of the log identity among the values of a log.
 pub const META_KEY: &str = "log.mark";
 
 /// The replica that a log was written for.
@@ -23,7 +23,7 @@ pub const META_KEY: &str = "log.mark";
 pub struct LogMark {
     pub mark: Mark,
     pub node: NodeId,
-    /// The process that has written the mark.
+    /// The process that has written the identity.
     incarnation: [u8; 16],
     /// See [`Partition::added_in`].
     added_in: i32,
@@ -59,7 +59,7 @@ pub enum Verdict {
 /// Why a log is neither served nor deleted.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Stray {
-    #[error("it has no mark that says whose it is")]
+    #[error("it has no log identity")]
     Unmarked,
     #[error("it is newer than the metadata, which may be an older copy")]
     Newer,
@@ -71,7 +71,7 @@ pub enum Stray {
     Foreign(String),
     #[error("it belongs to node {0}")]
     OtherNode(NodeId),
-    #[error("its mark cannot be read: {0}")]
+    #[error("its log identity cannot be read: {0}")]
     Unreadable(String),
 }
 
@@ -82,14 +82,14 @@ impl LogMark {
             .encode_to_vec()
     }
 
-    /// `None` if the bytes are not a mark. Fields that later releases add are skipped.
+    /// `None` if the bytes are not a log identity. Fields that later releases add are skipped.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let StoredLogMark { mark, node, incarnation, added_in, was_newer } = StoredLogMark::decode(bytes).ok()?;
         let (mark, incarnation) = (Mark::from_bytes(&mark)?, incarnation.try_into().ok()?);
         Some(Self { mark, node: NodeId(node), incarnation, added_in, was_newer })
     }
 
-    /// Whether a log with this mark need not get the `present` one.
+    /// Whether a log with this identity need not get the `present` one.
     pub fn is_as_good_as(&self, present: &Self) -> bool {
         (self.mark.history, self.node, self.was_newer) == (present.mark.history, present.node, false)
             && [0, self.added_in].contains(&present.added_in)
@@ -105,17 +105,18 @@ impl Partition {
 }
 
 impl Image {
-    /// The partition, if this node has a replica of it. Its topic may be deleted and kept.
+    /// The partition, if this node has a replica of it. Its topic may be soft-deleted.
     pub fn replica_of(&self, node: NodeId, log: LogId) -> Option<&Partition> {
         self.existing_or_kept(log.topic)?.partition(log.partition).filter(|state| state.replicas.contains(&node))
     }
 
-    /// Whether the node's replica is being added, nothing depends on it, and only a log that was marked for it is its own.
+    /// Whether the node's replica is being added, nothing depends on it, and only a log whose identity was written for
+    /// it is its own.
     pub fn is_new_replica(&self, node: NodeId, log: LogId) -> bool {
         self.replica_of(node, log).is_some_and(|state| state.added_in(node) > 0 && !state.depends_on(node))
     }
 
-    /// The mark for the log of this node's replica. `None` if there is no such replica.
+    /// The identity for the log of this node's replica. `None` if there is no such replica.
     pub fn log_mark(&self, node: NodeId, log: LogId) -> Option<LogMark> {
         let added_in = self.replica_of(node, log)?.added_in(node);
         let incarnation = self.broker(node)?.incarnation;
@@ -134,8 +135,8 @@ impl Image {
                 (false, false) => Verdict::Stray(Stray::Unmarked),
             };
         };
-        // An earlier process has seen no record from this registration on. An older copy of the metadata may have reached the
-        // position of the mark with such records.
+        // An earlier process has seen no record from this registration on. An older copy of the metadata may have
+        // reached the identity's position with such records.
         let is_after_registration = self
             .broker(node)
             .is_some_and(|broker| broker.incarnation != found.incarnation && found.mark.position > broker.epoch);

@@ -1,7 +1,8 @@
 //! Raises metadata of earlier releases to the [floor](super::features::Feature::floor) of each feature.
 //!
-//! A broker opens no log before that, so its code tests no lower level. The migration writes only the levels, in one entry. Marks,
-//! log format 2, large checkpoints and the claim of the object store follow by themselves.
+//! A broker opens no log before that, so its code tests no lower level. The migration writes only the levels, in one
+//! entry. Log identities and metadata positions, log format 2, large checkpoints and the claim of the object store
+//! follow by themselves.
 
 use super::apply::ApplyError;
 use super::controller::feature_level;

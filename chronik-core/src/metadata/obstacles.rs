@@ -1,12 +1,12 @@
 //! Why brokers should not lead partitions, although they run.
 //!
-//! A broker with an obstacle stays a replica. Its partitions are led by other in-sync replicas, if one of them has no
-//! obstacle ([`super::controller`]). Otherwise it continues to lead.
-//! A replica whose only obstacle is a wrong clock also takes over from a leader that has another one.
+//! A broker with a demotion reason stays a replica. Its partitions are led by other in-sync replicas, if one of them
+//! has no such reason ([`super::controller`]). Otherwise it continues to lead. A replica whose only reason is a wrong
+//! clock also takes over from a leader that has another one.
 //!
-//! Obstacles are not recorded in the metadata. Brokers report them in heartbeats, and the controller returns the
-//! obstacles of all brokers in its answers. So each broker can name them, and the next controller starts with what its
-//! broker knows.
+//! Demotion reasons are not recorded in the metadata. Brokers report them in heartbeats, and the controller returns the
+//! demotion reasons of all brokers in its answers. So each broker can name them, and the next controller starts with
+//! what its broker knows.
 
 use crate::ids::NodeId;
 use crate::partition::in_sync::{InSyncCause, InSyncMove};
@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A reason that a broker has found itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Obstacle {
-    /// Its storage refuses records because there is no room.
+    /// Its storage refuses records because there is no free space.
     NoRoom,
     /// Clients refuse the certificate of a listener, because it is not valid for the advertised name.
     Certificate,
@@ -79,7 +79,7 @@ impl Obstacle {
     }
 }
 
-/// The obstacles of a broker, each with a short description for operators.
+/// The demotion reasons of a broker, each with a short description for operators.
 pub type BrokerObstacles = BTreeMap<Obstacle, String>;
 
 /// The maximum length of a description in bytes. Longer ones are cut.
@@ -91,7 +91,7 @@ pub fn description(mut text: String) -> String {
     text
 }
 
-/// The obstacles of all brokers.
+/// The demotion reasons of all brokers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Obstacles {
     pub brokers: BTreeMap<NodeId, BrokerObstacles>,
@@ -104,7 +104,7 @@ impl Obstacles {
         self.brokers.is_empty() && self.cut_links.is_empty()
     }
 
-    /// Whether the broker has such an obstacle.
+    /// Whether the broker has such a demotion reason.
     pub fn has(&self, node: NodeId, is: impl Fn(Obstacle) -> bool) -> bool {
         self.brokers.get(&node).is_some_and(|obstacles| obstacles.keys().copied().any(is))
     }
@@ -114,7 +114,8 @@ impl Obstacles {
         self.has(node, |it| matches!(it, Obstacle::NoRoom | Obstacle::NoDisk))
     }
 
-    /// Whether the broker has another obstacle than a wrong clock. With that one it uses the majority's time, so it can lead.
+    /// Whether the broker has a demotion reason other than a wrong clock. With that one it uses the majority's time, so
+    /// it can lead.
     pub(crate) fn hinder(&self, node: NodeId) -> bool {
         self.has(node, |it| it != Obstacle::Clock)
     }
@@ -162,8 +163,8 @@ impl Obstacles {
         full.map(|(node, _)| *node).chain(cut).filter(|node| *node != leader).collect()
     }
 
-    /// Corrects the cause of a move. A leader assumes that a hindered follower with a stream has no room, but a link can
-    /// return before its report does.
+    /// Corrects the cause of a move. A leader assumes that a hindered follower with a stream has no free space, but a
+    /// link can return before its report does.
     pub fn explain(&self, moved: &mut InSyncMove) {
         let is_full = self.brokers.get(&moved.node).is_some_and(|obstacles| obstacles.contains_key(&Obstacle::NoRoom));
         if moved.cause == InSyncCause::NoRoom && !is_full {

@@ -232,7 +232,8 @@ pub struct PartitionRecord {
     pub comparison: Option<Box<ComparisonRecord>>,
 }
 
-/// A topic was deleted for good, with its partitions and its configuration. It may have been kept before ([`UndoRecord`]).
+/// A topic was deleted for good, with its partitions and its configuration. It may have been soft-deleted before
+/// ([`UndoRecord`]).
 #[derive(Clone, PartialEq, Eq, Message)]
 pub struct TopicDeletedRecord {
     #[prost(bytes = "vec", tag = "1")]

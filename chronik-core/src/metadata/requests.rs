@@ -61,7 +61,7 @@ pub enum Request {
     LeadersLack(Vec<(LogId, LeaderEpoch)>),
     /// The sender gives up these offline logs, if their partitions still have the leaders of these epochs.
     GiveUpLogs(Vec<(LogId, LeaderEpoch)>),
-    /// The same in partitions without a leader, whose elections also wait for the sender's spare logs.
+    /// The same in partitions without a leader, whose elections also wait for the sender's stale copies.
     OfferSpares(Vec<(LogId, LeaderEpoch)>),
     /// Where the sender's logs end, for elections that compare them.
     LogEnds { broker_epoch: Offset, ends: Vec<ReportedEnd> },

@@ -68,7 +68,7 @@ impl Rooms {
     }
 }
 
-/// Whether a node has room for a replica.
+/// Whether a node has space for a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fit {
     Yes,

@@ -5,7 +5,8 @@
 //! | [`SHADOW`] | `ENGINE`, `ENGINE,restart,N` or `ENGINE,kill,N` | A higher `N` restarts or kills the shadow's process once. |
 //! | [`MOVE`] | `FROM,TO` | Both engines keep the logs. [`STORAGE`] may change between them. |
 //!
-//! Each replica changes its engine by itself, once its second log is complete. So no order of these changes loses records.
+//! Each replica changes its engine by itself, once its future log is complete. So no order of these changes loses
+//! records.
 
 use super::engines::{BUILT_IN, STORAGE};
 use super::image::Image;

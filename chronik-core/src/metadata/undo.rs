@@ -1,11 +1,11 @@
-//! What is kept so that the deletion of a topic, or a lower retention, can be undone.
+//! Soft-deleted data, which stays so that the deletion of a topic, or a lower retention, can be undone.
 //!
 //! **A deleted topic** leaves the topics of the image and becomes a [`KeptTopic`]. No broker serves its partitions, but
 //! the controller still tracks which replicas have all their records.
 //!
-//! **A lower retention** is noted with the former limits ([`Lowered`]). Records that only the new limits remove stay in the
-//! logs, and clients see a log that starts after them ([`Hidden`]). This offset is in the metadata, so that all replicas
-//! agree on it.
+//! **A lower retention** is recorded with the former limits ([`Lowered`]). Records that only the new limits remove stay
+//! in the logs, and clients see a log that starts after them ([`Hidden`]). This offset is in the metadata, so that all
+//! replicas agree on it.
 //!
 //! The decisions are in [`super::controller`].
 
@@ -30,8 +30,8 @@ use prost::Message;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The feature without which nothing is kept. Also the name under which IncrementalAlterConfigs takes a [`Command`], and
-/// DescribeConfigs lists what can be restored.
+/// The feature without which nothing is soft-deleted. Also the name under which IncrementalAlterConfigs takes a
+/// [`Command`], and DescribeConfigs lists what can be restored.
 pub const UNDO: &str = "chronik.undo";
 
 /// The undo state of a topic.
@@ -49,7 +49,7 @@ pub struct Undo {
 pub struct Lowered {
     /// The last time that they were lowered.
     pub at: Timestamp,
-    /// Records beyond them are not kept either.
+    /// Records beyond them are not soft-deleted, but erased.
     pub limits: Limits,
 }
 
@@ -230,7 +230,8 @@ impl Image {
         })
     }
 
-    /// Whether a topic has records in the object store. A full disk does not erase what is kept of it: they use no room there.
+    /// Whether a topic has records in the object store. A full disk does not erase its soft-deleted data: these records
+    /// use no space there.
     pub fn has_uploaded_records(&self, topic: &Topic) -> bool {
         let mut logs = (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition });
         logs.any(|log| self.pointer(log).is_some_and(|pointer| pointer.has_records()))

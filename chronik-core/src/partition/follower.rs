@@ -18,7 +18,7 @@
 //! - **Nothing below the local high watermark is truncated** unless the metadata says that the election was unclean,
 //!   because those records are committed. If the leader requires such a truncation, the replica becomes
 //!   [`Phase::Offline`] and reports the reason.
-//! - **A truncation names the records that may have been acknowledged**, so that the host keeps them aside first.
+//! - **A truncation names the records that may have been acknowledged**, so that the host saves them first.
 //! - **A log that has missed a removed tombstone gets no records.** It becomes [`Offline::Stale`], and the host replaces it.
 //! - **Progress is reported only after the log has reported it**, never for records that were merely passed to it. The
 //!   log reports in the order of the calls, so completions of appends before a truncation do not arrive after it. If

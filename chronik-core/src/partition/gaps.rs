@@ -43,7 +43,7 @@ fn is_after(sequence: i32, other: i32) -> bool {
 }
 
 impl Gaps {
-    /// Notes that a batch has got a retriable error, and was not appended.
+    /// Records that a batch has got a retriable error, and was not appended.
     pub fn note_refused(&mut self, log: LogId, header: &Header, now: Monotonic) {
         if self.next_removal <= now {
             self.next_removal = now + REMOVE_EVERY;

@@ -317,7 +317,7 @@ impl Producers {
         (self.by_id.get(&producer)?.last_seen < horizon).then_some(first)
     }
 
-    /// Notes the start of the log, before its batches are added.
+    /// Records the start of the log, before its batches are added.
     pub(super) fn note_log_start(&mut self, start: Offset) {
         self.deleted.has_prefix = start > Offset::ZERO;
     }

@@ -131,7 +131,7 @@ impl Recovered {
     }
 }
 
-/// The header of a damaged batch, if it fits the batch's place and size, and the batch cannot be a marker.
+/// The header of a damaged batch, if it fits the batch's position and size, and the batch cannot be a marker.
 pub(crate) fn data_header(damage: &Damage) -> Option<Header> {
     let Remains::Run { bytes, .. } = &damage.remains else { return None };
     let header = Header::parse_beginning(bytes).ok()?;

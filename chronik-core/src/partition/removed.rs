@@ -19,9 +19,9 @@ use std::ops::Range;
 
 /// In the data directory, and in the folder `logs` of each further disk.
 pub const DIRECTORY: &str = "removed-records";
-/// The bytes that a node keeps on disks without [room to spare](has_room_to_spare). Nothing deletes them by itself.
+/// The bytes that a node keeps on disks without [ample free space](has_room_to_spare). Nothing deletes them by itself.
 pub const NODE_BYTES_MAX: u64 = 1 << 30;
-/// The bytes that it keeps of one partition, so that a long log leaves room for the others.
+/// The bytes that it keeps of one partition, so that a long log leaves space for the others.
 pub const PARTITION_BYTES_MAX: u64 = NODE_BYTES_MAX / 4;
 /// Records that an object store probably has are kept only while the node keeps less. The rest is for last copies.
 pub const UNEXAMINED_BYTES_MAX: u64 = NODE_BYTES_MAX / 2;
@@ -135,7 +135,7 @@ impl Inventory {
             if of_logs.get(&range.log).unwrap_or(&0) + bytes > PARTITION_BYTES_MAX {
                 return Err(OverLimit::Partition);
             }
-            // What a partition has kept in spare room takes nothing from the others.
+            // What a partition has kept on a disk with ample free space takes nothing from the others.
             if of_logs.values().map(|it| PARTITION_BYTES_MAX.min(*it)).sum::<u64>() + bytes > node_bytes_max {
                 return Err(OverLimit::Node);
             }

@@ -17,8 +17,8 @@
 //! (`Replicas::update_caught_up`). Otherwise the first record after an idle period, or a briefly interrupted session,
 //! would look like a lag as long as the idle period. Time in which the leader's process did not run is not counted.
 //!
-//! **Hindered followers leave earlier,** after [`LAG_MAX_IF_HINDERED`], and do not join: those that are known to have no
-//! room for records, or no connection to the leader. Acknowledgements would wait for them in vain.
+//! **Hindered followers leave earlier,** after [`LAG_MAX_IF_HINDERED`], and do not join: those that are known to have
+//! no space for records, or no connection to the leader. Acknowledgements would wait for them in vain.
 //!
 //! **The leader requests only followers that the controller would accept** (KIP-841). A fenced broker may still replicate. The
 //! controller refuses each set with it, so no other follower could join or leave either.

@@ -5,10 +5,10 @@ use crate::disks::DiskState;
 use crate::disks::fitness::Lack;
 use crate::ids::NodeId;
 
-const MAKE_ROOM: &str = "Make room: enlarge the disk, or add one to storage.disks. The node moves replicas to its other disks \
-    if they have room, unless cluster.rebalance is off. The manual's page on troubleshooting has further ways.";
+const MAKE_ROOM: &str = "Free up space: enlarge the disk, or add one to storage.disks. The node moves replicas to its other disks \
+    if they have space, unless cluster.rebalance is off. The manual's page on troubleshooting has further ways.";
 const MAKE_ROOM_BESIDE_ORDERS: &str =
-    "Or make room: enlarge the disk. The manual's page on troubleshooting has further ways.";
+    "Or enlarge the disk. The manual's page on troubleshooting has further ways.";
 
 /// One disk of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl DiskFacts {
         }
     }
 
-    /// Why it takes no new replicas. A lack of room is another problem.
+    /// Why it takes no new replicas. A lack of space is another problem.
     pub fn lack_besides_room(&self) -> Option<&Lack> {
         self.lack.as_ref().filter(|lack| **lack != Lack::Room)
     }
@@ -54,7 +54,7 @@ impl DiskFacts {
         self.is_full || self.lack == Some(Lack::Room)
     }
 
-    /// A problem with the room on the disk.
+    /// A problem with the free space on the disk.
     fn needs_room(&self, node: NodeId, kind: Kind, mut what: String) -> Problem {
         let mut remedies = Vec::new();
         if self.ordered > 0 {

@@ -207,7 +207,8 @@ impl DivergedReplica {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
     pub clock: Option<Trouble>,
-    /// The disk or engine for which a write has waited longest. An obstacle would reach other nodes only through a working controller.
+    /// The disk or engine for which a write has waited longest. A demotion reason would reach other nodes only through
+    /// a working controller.
     pub storage_wait: Option<(String, Duration)>,
     pub markers: Vec<StuckMarker>,
     pub removed: Vec<RemovedRecords>,
@@ -232,7 +233,7 @@ pub struct Findings {
     pub data_directory: Option<(String, Fault)>,
 }
 
-/// `None` for a wrong clock, which is an obstacle.
+/// `None` for a wrong clock, which is a demotion reason.
 pub fn of_clock(node: NodeId, trouble: Trouble) -> Option<Problem> {
     let (what, todo) = match trouble {
         Trouble::Wrong { .. } => return None,

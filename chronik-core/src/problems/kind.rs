@@ -88,10 +88,10 @@ kinds! {
          there away. Only if its records are not needed, start the node with --delete-log ID.";
     DiskFull: "disk_full", Some("ChronikDiskFull"),
         "A node refuses writes for lack of space.",
-        "Make room: lower retention.bytes of large topics, run `chronik topic delete-records`, delete topics, or enlarge the disk.";
+        "Free up space: lower retention.bytes of large topics, run `chronik topic delete-records`, delete topics, or enlarge the disk.";
     DiskNearlyFull: "disk_nearly_full", Some("ChronikDiskNearlyFull"),
         "Less than a tenth of a node's disk is free.",
-        "Make room, as for a full disk.";
+        "Free up space, as for a full disk.";
     NoVoterToSpare: "no_voter_to_spare", Some("ChronikNoVoterToSpare"),
         "A voter is missing, and the cluster stops if one more fails.",
         "Do not stop another node before the missing one is back.";
@@ -193,7 +193,7 @@ kinds! {
         "A replica has removed records that may have been acknowledged, because its leader lacks them.",
         "Read them with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
     RemainsKept: "remains_kept", Some("ChronikRemainsKept"),
-        "A node has set a log aside that may have the last copy of records.",
+        "A node has quarantined a log that may have the last copy of records.",
         "Read it with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
     TaskFails: "task_fails", Some("ChronikTaskFails"),
         "A background task has panicked, which is a bug. If the node repeats its work, the report ends after 10 minutes without a \
@@ -202,7 +202,7 @@ kinds! {
          node.";
     InternalTopicMissing: "internal_topic_missing", Some("ChronikInternalTopicMissing"),
         "An internal topic was deleted or is needed for the first time, and cannot be created. Its groups or transactions have no coordinator.",
-        "Start the nodes that are missing, or make room below limits.partitions by deleting topics. The nodes then create the \
+        "Start the nodes that are missing, or delete topics to get below limits.partitions. The nodes then create the \
          topic.";
     TransactionHangs: "transaction_hangs", Some("ChronikTransactionHangs"),
         "A partition has a transaction that is open for longer than any time-out, as after a deletion of `__transaction_state`.",
@@ -256,8 +256,8 @@ kinds! {
         "Repair the file that is named. The node checks it every few seconds. Until then, Kerberos logins fail, or the former \
          certificates apply: a client that was removed from a list is still accepted.";
     DataDirectoryUnwritable: "data_directory_unwritable", Some("ChronikDataDirectoryUnwritable"),
-        "A test write to the data directory of a node fails, or finds no room.",
-        "Make room on its disk, or repair that. After errors for 30 s, the node stops.";
+        "A test write to the data directory of a node fails, or finds no space.",
+        "Free up space on its disk, or repair the disk. After errors for 30 s, the node stops.";
     RecordsLost: "records_lost", Some("ChronikRecordsLost"),
         "The storage of a partition's only copy has lost acknowledged records, or a transaction was aborted because its outcome \
          was lost.",

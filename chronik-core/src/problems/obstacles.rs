@@ -8,7 +8,7 @@ use crate::metadata::obstacles::Obstacle;
 use crate::words::nodes;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What an operator can do about an obstacle.
+/// What an operator can do about a demotion reason.
 pub fn remedy(obstacle: Obstacle) -> &'static str {
     kind_of(obstacle).remedy()
 }
@@ -38,7 +38,8 @@ pub fn remedy_in(image: &Image, obstacle: Obstacle) -> &'static str {
     }
 }
 
-/// The obstacle does not say why each disk takes no replicas. A disk that lacks room or inodes has a problem of its own.
+/// The demotion reason does not say why each disk takes no replicas. A disk that lacks space or inodes has a problem of
+/// its own.
 const GIVE_A_DISK: &str = "Give the node a disk that takes replicas: solve the other problems of its disks, take a drain back with \
     `chronik disk drain --cancel`, or add a disk to storage.disks.";
 
@@ -98,10 +99,10 @@ fn most_cut(links: &BTreeSet<(NodeId, NodeId)>) -> Option<NodeId> {
     counts.into_iter().max_by_key(|(node, count)| (*count, std::cmp::Reverse(*node))).map(|(node, _)| node)
 }
 
-const MAKE_ROOM_WITH_WAY_BACK: &str = "Make room: enlarge the disk, or lower retention.bytes of large topics; with a remote tier, \
+const MAKE_ROOM_WITH_WAY_BACK: &str = "Free up space: enlarge the disk, or lower retention.bytes of large topics; with a remote tier, \
     local.retention.bytes. Switched topics keep all records since their switch until `chronik mirror finish`: `chronik mirror \
     status` shows how many.";
-const MAKE_ROOM_WITH_TIERS: &str = "Make room: enlarge the disk, or lower local.retention.bytes of topics with a remote tier. That \
+const MAKE_ROOM_WITH_TIERS: &str = "Free up space: enlarge the disk, or lower local.retention.bytes of topics with a remote tier. That \
     loses nothing, and frees what is uploaded: see `chronik remote status`. For other topics, lower retention.bytes, run `chronik \
     topic delete-records`, or delete them. With a remote tier, these also delete the records in the object store.";
 
@@ -112,7 +113,7 @@ fn make_room(facts: &Facts<'_>, node: NodeId) -> Remedy {
 pub(super) fn find_lack_of_room(facts: &Facts<'_>, node: NodeId, found: &mut Vec<Problem>) {
     let Some((total, free)) = facts.nodes.get(&node).and_then(|known| known.device) else { return };
     if facts.has_controller() && facts.obstacles.has(node, |obstacle| obstacle == Obstacle::NoRoom) {
-        // The obstacle says more.
+        // The demotion reason says more.
         return;
     }
     if free < facts.free_bytes_min {

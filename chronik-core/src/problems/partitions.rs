@@ -10,7 +10,7 @@ use crate::words::retained;
 use crate::words::{have, nodes};
 use std::collections::BTreeSet;
 
-/// Running nodes that are impaired, or lack room for records or a replication connection to another one.
+/// Running nodes that are impaired, or lack space for records or a replication connection to another one.
 fn hindered(facts: &Facts<'_>) -> BTreeSet<NodeId> {
     let full =
         facts.obstacles.brokers.iter().filter(|(_, all)| all.keys().any(|it| *it == Obstacle::NoRoom || it.impairs()));

@@ -1,4 +1,4 @@
-//! The logs that a node has set aside, and cannot delete.
+//! The logs that a node has quarantined, and cannot delete.
 
 use super::{Kind, Problem, Remedy};
 use crate::copies::cover::END;
@@ -7,17 +7,17 @@ use crate::repair::in_words;
 use crate::words::shell_quoted;
 use std::ops::Range;
 
-/// Why remains stay until an operator acts.
+/// Why a quarantined log stays until an operator acts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stays {
-    /// The partition lacks these offsets. The last range ends at [`END`] if the end of the remains is unknown.
+    /// The partition lacks these offsets. The last range ends at [`END`] if the end of the quarantined log is unknown.
     Uncovered(Vec<Range<Offset>>),
     /// They belong to another node, cluster or history, or the metadata lacks their topic. They have these offsets.
     Unrelated(Range<Offset>),
     Untested(String),
 }
 
-/// One folder of remains.
+/// The folder of one quarantined log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeptRemains {
     pub log: LogId,
@@ -44,7 +44,7 @@ impl KeptRemains {
     fn remedies(&self, node: NodeId) -> [Remedy; 2] {
         let path = shell_quoted(&self.path);
         let advice =
-            format!("On that node, read them with `chronik log dump --records {path}`. Produce again what is needed.");
+            format!("On that node, read its records with `chronik log dump --records {path}`. Produce again what is needed.");
         [Remedy::inspect(advice), Remedy::Discard { node, log: self.log.to_string(), directory: self.path.clone() }]
     }
 
@@ -52,21 +52,21 @@ impl KeptRemains {
         let Self { log, topic, path, .. } = self;
         let name = topic.as_ref().map_or(format!("the log {log}"), |topic| format!("{topic}-{}", log.partition));
         let why = match self.stays.as_ref()? {
-            Stays::Uncovered(ranges) => format!("They may have the last copy of {}", offsets(ranges)),
+            Stays::Uncovered(ranges) => format!("It may have the last copy of {}", offsets(ranges)),
             Stays::Unrelated(all) => {
                 format!(
-                    "They have {}, and the metadata does not show whose they are",
+                    "It has {}, and the metadata does not show whose it is",
                     offsets(std::slice::from_ref(all))
                 )
             }
-            Stays::Untested(why) => format!("They cannot be compared with the partition: {why}"),
+            Stays::Untested(why) => format!("It cannot be compared with the partition: {why}"),
         };
-        let what = format!("Node {node} keeps remains of {name} in {path}. {why}.");
+        let what = format!("Node {node} keeps a quarantined log of {name} in {path}. {why}.");
         Some(Problem::with_remedies(Kind::RemainsKept, false, what, self.remedies(node)))
     }
 }
 
-/// At most `count_max` remains are named. The others follow when those are gone.
+/// At most `count_max` quarantined logs are named. The others follow when those are gone.
 pub(super) fn problems(node: NodeId, all: &[KeptRemains], count_max: usize) -> Vec<Problem> {
     let mut found = Vec::from_iter(all.iter().filter_map(|remains| remains.problem(node)).take(count_max));
     let mut on_full_disks = Vec::from_iter(all.iter().filter(|remains| remains.is_disk_full));
@@ -75,7 +75,7 @@ pub(super) fn problems(node: NodeId, all: &[KeptRemains], count_max: usize) -> V
         let bytes: u64 = on_full_disks.iter().map(|remains| remains.bytes).sum();
         let paths = Vec::from_iter(on_full_disks.iter().take(count_max).map(|remains| &*remains.path)).join(", ");
         let what = format!(
-            "Remains use {} MiB of a full disk of node {node}, and may have the last copy of records: {paths}.",
+            "Quarantined logs use {} MiB of a full disk of node {node}, and may have the last copy of records: {paths}.",
             bytes.div_ceil(1 << 20)
         );
         let wait =

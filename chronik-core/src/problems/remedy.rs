@@ -1,7 +1,8 @@
 //! What an operator can do about a problem, a refused start or a refused command.
 //!
-//! A list of remedies has alternatives, the safest one first. [`in_words`] makes its text. A remedy never advises to empty or to
-//! delete a place that may have the last copy of records: it says "move away", or names a command that shows the loss first.
+//! A list of remedies has alternatives, the safest one first. [`in_words`] makes its text. A remedy never advises to
+//! empty or to delete a location that may have the last copy of records: it says "move away", or names a command that
+//! shows the loss first.
 //!
 //! The names and fields of the variants are JSON in `/cluster`. Operators in the simulator follow them.
 
@@ -70,7 +71,7 @@ pub enum Remedy {
     MakeRoom { #[serde(with = "ids")] node: NodeId, advice: String },
     /// Remove the cause for which a disk takes no new replicas.
     MakeDiskUsable { #[serde(with = "ids")] node: NodeId },
-    /// `chronik disk drain`, until the disk has room.
+    /// `chronik disk drain`, until the disk has space.
     DrainDisk { #[serde(with = "ids")] node: NodeId, path: String },
     ConfigurePlugin { #[serde(with = "ids")] node: NodeId },
     /// Put the intact files of logs back.
@@ -236,7 +237,7 @@ impl fmt::Display for Remedy {
             Self::DrainDisk { node, path } => write!(
                 f,
                 "Run `chronik disk drain {}`: it ends these orders, and moves the replicas to the node's other disks. When the \
-                 disk has room, take the drain back with --cancel.",
+                 disk has space, take the drain back with --cancel.",
                 disk(*node, path, false)
             ),
             Self::ConfigurePlugin { .. } => f.write_str(

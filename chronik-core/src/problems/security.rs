@@ -11,7 +11,7 @@ use std::time::Duration;
 /// How long a lacking key is reported after the last ticket for it.
 pub const LACKING_KEY_REPORTED_FOR: Duration = Duration::from_mins(10);
 
-/// The problem of files that this node cannot use. `None` if its obstacle says the same.
+/// The problem of files that this node cannot use. `None` if its demotion reason says the same.
 pub fn of_files(facts: &Facts<'_>, what: &str, stops_logins: bool) -> Option<Problem> {
     let obstacle = facts.obstacles.brokers.get(&facts.node).and_then(|own| own.get(&Obstacle::Kerberos));
     if facts.has_controller() && obstacle == Some(&description(what.to_owned())) {

@@ -1,7 +1,7 @@
 //! Decides how far a local log may be trimmed.
 //!
-//! A pointer says that records were uploaded, but not that the store still returns them. So the leader first reads the manifest,
-//! and one range of each object whose local records it wants to delete. These records are then *covered*.
+//! A pointer says that records were uploaded, but not that the store still returns them. So the leader first reads the
+//! manifest, and one range of each object whose local records it wants to delete. These records are then *redundant*.
 
 use super::manifest::{Entry, from_offset};
 use crate::ids::{LeaderEpoch, Offset};

@@ -15,7 +15,7 @@ use crate::wal::{Chunk, ReadRange};
 use bytes::{Bytes, BytesMut};
 use std::ops::Range;
 
-/// The place of a chunk in its object.
+/// The position of a chunk in its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkInfo {
     pub base: Offset,

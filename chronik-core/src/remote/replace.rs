@@ -92,7 +92,7 @@ impl Search {
         self.written.last().map_or(offsets.start, |last| last.end)
     }
 
-    /// Notes a loss that stays, and ends at this offset.
+    /// Records a loss that stays, and ends at this offset.
     pub fn leave(&mut self, end: Offset) {
         self.has_left_loss = true;
         self.read_below = end;
@@ -105,7 +105,7 @@ impl Search {
         self.leave(end);
     }
 
-    /// Notes a committed replacement.
+    /// Records a committed replacement.
     pub fn note_replaced(&mut self, offsets: &Range<Offset>, now: Monotonic) {
         self.replaced = Some((now, offsets.start));
         self.read_below = offsets.end;

@@ -62,7 +62,7 @@ pub struct Facts {
     pub has_other_replicas: bool,
     /// A replica that has not answered in this attempt.
     pub away: Option<NodeId>,
-    /// Why a spare may have been overlooked. `None` if the operator does not wait for it.
+    /// Why a stale copy may have been overlooked. `None` if the operator does not wait for it.
     pub awaited_spare: Option<Unrepaired>,
     /// One of the other [`electable_out_of_sync`] replicas whose log is not offline.
     pub joining: Option<NodeId>,
@@ -103,7 +103,7 @@ pub enum Step {
     FindCopy,
     /// Let the in-sync replicas check their whole logs, until one is intact.
     FindIntact,
-    /// Go offline, set the log aside, and replicate it again.
+    /// Go offline, quarantine the log, and replicate it again.
     Refill,
     /// Like [`Step::Wait`], and this intact replica leads meanwhile.
     HandOver(NodeId, Unrepaired),
@@ -176,7 +176,7 @@ fn without_loss(facts: &Facts, tried: &Tried) -> Option<Step> {
 
 fn may_refill(facts: &Facts, tried: &Tried) -> bool {
     let may_copy_later = match tried.copied {
-        // A new log needs more room than a segment.
+        // A new log needs more space than a segment.
         Some(Copied::NoRoom(_)) => return false,
         Some(Copied::Failed(_)) => true,
         _ => facts.away.is_some(),
@@ -256,7 +256,7 @@ pub enum Unrepaired {
     TooFewInSync(NodeId),
     #[error("No replica has a usable copy, and the disk {1} of node {0} is offline. That disk may have one.")]
     DiskOffline(NodeId, String),
-    #[error("No replica has a usable copy, and node {0} cannot read or send a spare log that may have one.")]
+    #[error("No replica has a usable copy, and node {0} cannot read or send a stale copy that may have one.")]
     SpareUnread(NodeId),
     #[error("No replica has a usable copy.")]
     NoCopy,

@@ -1,8 +1,9 @@
 //! The state machine of the registry's partition.
 //!
-//! **The state is always the committed one.** A client may put an id into records as soon as it has seen it, so a change is applied
-//! only when its batch is committed. Commands therefore take turns: each is decided when the one before has been committed or has
-//! failed. The parts of a snapshot are made between two commands, since they must not be older than a write before them.
+//! **The state is always the committed one.** A client may put an id into records as soon as it has seen it, so a
+//! change is applied only when its batch is committed. Commands therefore run one at a time: each is decided when the
+//! one before has been committed or has failed. The parts of a snapshot are made between two commands, since they must
+//! not be older than a write before them.
 
 use super::decide::{Command, Done, Limits, decide};
 use super::records::Change;
@@ -16,7 +17,7 @@ use bytes::Bytes;
 use std::collections::{BTreeSet, VecDeque};
 use std::convert::Infallible;
 
-/// The commands that wait for their turn. Each may hold a schema, and takes one sync.
+/// The queued commands. Each may hold a schema, and takes one sync.
 const COMMANDS_MAX: usize = 256;
 /// The requests that wait for a confirmation. They collect while the followers do not answer.
 const CONFIRMATIONS_MAX: usize = 10_000;
@@ -71,7 +72,7 @@ impl<K> Coordinator<K> {
         &self.state
     }
 
-    /// Carries out a command when it is its turn.
+    /// Carries out a command after the earlier ones.
     pub fn execute(&mut self, command: Command, key: K) {
         if self.commands.len() >= COMMANDS_MAX {
             return self.reply(key, unavailable(code::UNAVAILABLE, "has too many changes to store. Try again."));

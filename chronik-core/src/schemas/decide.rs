@@ -92,7 +92,7 @@ fn check_room(state: &State, limits: Limits, changes: &[Change]) -> Result<(), R
     use crate::coordinator::snapshot::LiveRecords;
     let added: u64 = changes.iter().filter(|it| !it.is_deletion()).map(Change::weight_bytes).sum();
     let replaced: u64 = changes.iter().filter_map(|it| state.get(&it.key)).map(|it| it.weight_bytes()).sum();
-    // The global mode may forbid the deletions that make room.
+    // The global mode may forbid the deletions that free capacity.
     let is_global_mode = changes.iter().all(|it| it.key.kind == records::MODE && it.key.name.is_empty());
     let bytes = state.size().bytes;
     if added <= replaced || bytes + added - replaced <= limits.bytes_max || is_global_mode {

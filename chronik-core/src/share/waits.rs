@@ -14,7 +14,7 @@ const JITTER_PART: u32 = 5;
 const JITTER_TIMES: u32 = 8;
 /// This many neighbours have the same jitter, so that they need only one span.
 pub(super) const JITTER_RUN: i64 = 4;
-/// Arrivals are noted in steps of this part of the delay. That bounds their number.
+/// Arrivals are recorded in steps of this part of the delay. That bounds their number.
 const STEPS: u32 = 16;
 /// A partition is held at least this long, or one step. Otherwise a steady stream would be read once for each batch.
 const HOLD_MIN: Duration = Duration::from_millis(50);

@@ -57,8 +57,8 @@ impl NewestConnections {
         Self(Recent::new(producers_min))
     }
 
-    /// Notes a request, and returns whether it is late. One of an earlier epoch is not: its client must get the error that says
-    /// that it is fenced.
+    /// Records a request, and returns whether it is late. One of an earlier epoch is not: its client must get the error
+    /// that says that it is fenced.
     pub fn is_late(&mut self, arrival: Arrival) -> bool {
         let Arrival { kind, id_hash, producer: Identity { producer, epoch }, connection } = arrival;
         let newest = &mut self.0.entry((producer, id_hash))[kind as usize];

@@ -71,7 +71,7 @@ impl Confirmation {
         }
     }
 
-    /// Notes that the process runs.
+    /// Records that the process runs.
     pub fn look(&mut self, now: Monotonic) {
         if self.has_missed_look(now) {
             self.resumed_at = Some(now);

@@ -13,7 +13,7 @@ pub const STOPS_AFTER: Duration = Duration::from_secs(30);
 /// Why a test write was refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// It lacks room or inodes.
+    /// It lacks space or inodes.
     Full,
     /// With the error.
     Failing(String),

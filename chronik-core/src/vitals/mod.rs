@@ -1,5 +1,5 @@
-//! Judges a node by its progress, and by its agreement with its peers. A node that differs from them reports an obstacle
-//! ([`crate::metadata::obstacles`]). If all nodes have the same fault, none does.
+//! Outlier detection: judges a node by its progress, and by its agreement with its peers. A node that differs from them
+//! reports a demotion reason ([`crate::metadata::obstacles`]). If all nodes have the same fault, none does.
 //!
 //! - [`clock`]: the time that a majority of the voters has reached.
 //! - [`downtime`]: the time of a single voter after a start.
@@ -22,7 +22,7 @@ use std::time::Duration;
 
 /// A report counts for this time. Nodes ask for one every second.
 pub const REPORT_AGE_MAX: Duration = Duration::from_secs(5);
-/// How long a fault must be absent before its obstacle ends. The pause grows each time that the fault returns.
+/// How long a fault must be absent before its demotion reason ends. The pause grows each time that the fault returns.
 const RECOVERY: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_mins(10));
 /// After this time without the fault, the pause is the first one again.
 const FORGOTTEN_AFTER: Duration = Duration::from_hours(1);
@@ -54,14 +54,14 @@ fn millis(span: Duration) -> i64 {
     i64::try_from(span.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Turns the observations of a fault into an obstacle, so that leaders do not move back and forth.
+/// Turns the observations of a fault into a demotion reason, so that leaders do not move back and forth.
 #[derive(Clone, Debug)]
 pub struct Episode {
     /// How long the fault must last.
     patience: Duration,
     seen_since: Option<Monotonic>,
     last_seen: Monotonic,
-    /// Set while there is an obstacle: how long the fault must be absent.
+    /// Set while there is a demotion reason: how long the fault must be absent.
     pause: Option<Duration>,
     pauses: Backoff,
 }
@@ -75,7 +75,7 @@ impl Episode {
         self.pause.is_some()
     }
 
-    /// Returns whether the obstacle begins or ends now.
+    /// Returns whether the demotion reason begins or ends now.
     pub fn observe(&mut self, now: Monotonic, is_faulty: bool) -> bool {
         if self.last_seen + FORGOTTEN_AFTER <= now {
             self.pauses.reset();

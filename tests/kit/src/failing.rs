@@ -30,7 +30,7 @@ pub struct Failures {
     pub reads_of_values: AtomicBool,
     /// `meta_put`, with `Full`.
     pub writes_of_values: AtomicBool,
-    /// While this is set, it gets the syncs, as if they waited for room.
+    /// While this is set, it gets the syncs, as if they waited for space.
     pub held_syncs: Mutex<Option<Vec<SyncDone>>>,
     /// Each opening that may create a log, with `Full`.
     pub creations: AtomicBool,
@@ -47,7 +47,7 @@ pub struct Failures {
     pub survives_process: AtomicBool,
     /// The number of further appends, syncs, truncations, replacements and writes of values. All later ones fail, as if the process had ended.
     pub writes_left: Mutex<Option<usize>>,
-    /// Unless this is zero, the engine has a device of this size to itself, and can set logs aside.
+    /// Unless this is zero, the engine has a device of this size to itself, and can quarantine logs.
     pub device_bytes: AtomicU64,
 }
 

@@ -13,7 +13,7 @@ pub fn is_own_header(name: &[u8]) -> bool {
     name.starts_with(PREFIX.as_bytes())
 }
 
-/// The place of the record that a letter is about.
+/// The topic, partition and offset of the record that a letter is about.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Original {
     pub topic: String,

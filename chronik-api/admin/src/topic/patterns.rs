@@ -9,7 +9,7 @@ pub fn selects(pattern: &str, name: &str) -> bool {
 /// Whether a name matches a pattern, in which `*` stands for any characters and `?` for one.
 pub fn matches(pattern: &str, name: &str) -> bool {
     let (pattern, name) = (pattern.as_bytes(), name.as_bytes());
-    // The place after the last `*`, and where in the name the rest of the pattern is being tried.
+    // The index after the last `*`, and where in the name the rest of the pattern is being tried.
     let (mut in_pattern, mut in_name, mut star) = (0, 0, None);
     while in_name < name.len() {
         (in_pattern, in_name, star) = match (pattern.get(in_pattern), star) {

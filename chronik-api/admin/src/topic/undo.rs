@@ -21,7 +21,7 @@ pub fn with_amount(kept: &Kept) -> String {
     format!("{} ({})", describe(kept), counted(kept.partitions, "partition"))
 }
 
-/// Runs an operation on what is kept. Apache Kafka keeps nothing.
+/// Runs an operation on soft-deleted data. Apache Kafka has none.
 pub fn on_kept<O: Operation<Report: Default>>(
     client: &mut Client,
     request: &O,
@@ -52,7 +52,7 @@ pub fn select(client: &mut Client, name: &str, id: Option<&str>) -> Result<Vec<K
         let with_id = id.map(|id| format!(" with the id {id}")).unwrap_or_default();
         let hidden = if acl::may_hide(client) { ", or this user may not describe it" } else { "" };
         return Err(Failure::failed(format!(
-            "nothing is kept of topic {name}{with_id}{hidden}. `chronik topic list --deleted` shows what can be restored"
+            "there is no soft-deleted data of topic {name}{with_id}{hidden}. `chronik topic list --deleted` shows what can be restored"
         )).into());
     }
     Ok(kept)

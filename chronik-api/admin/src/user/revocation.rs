@@ -14,7 +14,7 @@ use chronik_wire::operations::RevokeUsers;
 const ONLY_PASSWORDS: &str = "This cluster deletes only the passwords. The names stay in super.users, their delegation tokens stay \
                               valid, and so may their open connections.";
 
-/// Deletes users with their passwords, delegation tokens and places in `super.users`.
+/// Deletes users with their passwords, delegation tokens and entries in `super.users`.
 #[derive(Debug)]
 pub enum Deletion {
     Whole(Vec<String>, Revoked),

@@ -27,7 +27,7 @@ pub fn chosen(asked: &[String], known: Option<&Manifest>, image: &Image) -> Resu
     match known.map(|known| &known.selection) {
         Some(known) if asked.is_empty() || asked == *known => Ok(known.clone()),
         Some(known) => Err(BackupError::Refused(format!(
-            "this backup has {}, and cannot change to {}: leave out --topic, or name a new place for another backup",
+            "this backup has {}, and cannot change to {}: leave out --topic, or name a new location for another backup",
             described(known),
             described(&asked)
         ))),

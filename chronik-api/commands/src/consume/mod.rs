@@ -163,7 +163,7 @@ impl ConsumeArgs {
         // A group must not commit records that were not printed.
         let (until, before_ms) = match (&self.group, until_ms, self.until_offset) {
             (Some(_), Some(_), Some(_)) => {
-                return Err(Failure::usage("a group stops at one place: leave out --until-offset or --until-time"));
+                return Err(Failure::usage("a group stops at one offset: leave out --until-offset or --until-time"));
             }
             (Some(_), Some(time), None) => (Some(Place::Time(time)), None),
             _ => (self.until_offset.map(Place::At), until_ms),

@@ -20,7 +20,7 @@ const REPLACE: &str = "replace";
 pub struct LostArgs {
     #[command(flatten)]
     disk: DiskArgs,
-    /// Also give up the records of which the disk has the only copy, and its damaged logs that were set aside. It cannot be undone
+    /// Also give up the records of which the disk has the only copy, and its quarantined logs. It cannot be undone
     #[arg(long)]
     give_up: bool,
     /// Do not wait until the node has a disk for each replica again

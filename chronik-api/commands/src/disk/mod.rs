@@ -28,7 +28,7 @@ const STALLED_MAX: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Subcommand)]
 pub enum DiskCommand {
-    /// List the disks of all nodes, or of one, with their states, replicas and room
+    /// List the disks of all nodes, or of one, with their states, replicas and free space
     List {
         /// The node's id
         node: Option<i32>,
@@ -170,7 +170,7 @@ fn notes(disk: &Disk) -> Vec<String> {
         (disk.moves_in > 0).then(|| format!("{} to it", counted(disk.moves_in, "move"))),
         (disk.moves_out > 0).then(|| format!("{} from it", counted(disk.moves_out, "move"))),
         disk.stuck.clone(),
-        disk.same_file_system_as.as_ref().map(|other| format!("shares its room with {other}")),
+        disk.same_file_system_as.as_ref().map(|other| format!("shares its space with {other}")),
         (!disk.set_aside.is_empty()).then(|| format!("{} that no replica uses", counted(disk.set_aside.len(), "log"))),
     ];
     notes.into_iter().flatten().collect()

@@ -64,7 +64,7 @@ pub fn warn_of_room(left: Left, look: &Look) {
     };
     failure::note(&format!(
         "Warning: the copies need {}, but the receiving nodes have only {} until their disks are {} % full. {effect} \
-         Add a node or make room; --cancel stops the copies.",
+         Add a node or free up space; --cancel stops the copies.",
         size(left.bytes),
         size(room),
         look.moves.disk_percent

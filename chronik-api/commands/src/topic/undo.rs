@@ -64,7 +64,7 @@ pub(super) fn list(selection: &Selection, args: &ClientArgs) -> Result<(), Failu
     if all.is_empty() && !args.json {
         let seen = if acl::may_hide(&mut client) { " of the topics that this user may describe" } else { "" };
         failure::note(&format!(
-            "Nothing can be restored{seen}. Deleted topics are kept for chronik.undo.ms while the disk has room."
+            "Nothing can be restored{seen}. Topics stay soft-deleted for chronik.undo.ms while the disk has space."
         ));
         return Ok(());
     }

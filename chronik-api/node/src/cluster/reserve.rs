@@ -91,7 +91,7 @@ impl Reserve for ReservedFile {
             Ok(true) => State::Held,
             Ok(false) => State::Gone(Some(Instant::now())),
             Err(why) => {
-                tracing::debug!(%why, "no room can be reserved for the metadata log");
+                tracing::debug!(%why, "no space can be reserved for the metadata log");
                 let _ = fs::remove_file(self.directory.join(FILE));
                 State::Gone(Some(Instant::now()))
             }

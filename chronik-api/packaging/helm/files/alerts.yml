@@ -98,7 +98,7 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "the drain of the disk {{ $labels.disk }} of {{ $labels.instance }} does not advance"
-          action: "`chronik disk list` says why; make room on another disk of that node, or add one"
+          action: "`chronik disk list` says why; free up space on another disk of that node, or add one"
       - alert: ChronikDiskTakesNoReplicas
         expr: chronik_disk_takes_no_replicas > 0 or ignoring (disk, reason) chronik_leadership_obstacle{reason="no_disk"} > 0
         for: 30s
@@ -148,7 +148,7 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "the data directory of {{ $labels.instance }} has failed or is full"
-          action: "`chronik cluster status` says why; make room on its disk, or repair that"
+          action: "`chronik cluster status` says why; free up space on its disk, or repair the disk"
       - alert: ChronikFileDamaged
         expr: chronik_damaged_files > 0
         for: 1m
@@ -175,7 +175,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has set {{ $value }} logs aside that may have the last copy of records"
+          summary: "{{ $labels.instance }} has {{ $value }} quarantined logs that may have the last copy of records"
           action: "run `chronik cluster status`, which names the offsets and the commands that read and discard them"
       - alert: ChronikRecordsDamaged
         expr: chronik_damaged_partitions > 0

@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 pub(super) enum LogCommand {
     /// Print the batches of a log directory or a segment file, or the list of logs in a data directory
     Dump(DumpArgs),
-    /// Delete records or logs that a node has kept aside, which ends the problems records_removed and remains_kept
+    /// Delete removed records or quarantined logs, which ends the problems records_removed and remains_kept
     Discard(removed::DiscardArgs),
 }
 

@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args, Debug)]
 pub(in crate::cli) struct DiscardArgs {
-    /// A folder of remains (*.damaged), the folder logs of a disk for all its remains, the directory removed-records, or one of its files
+    /// A quarantined log (*.damaged), the folder logs of a disk for all of them, the directory removed-records, or one of its files
     pub path: PathBuf,
     /// Only the records of this log, as TOPICID-PARTITION
     #[arg(long, value_name = "LOG")]
@@ -135,7 +135,7 @@ fn remains_at(path: &Path, log: Option<&str>) -> Result<Option<Vec<PathBuf>>, Fa
         folders.retain(|(name, _)| name.log == log);
     }
     if folders.is_empty() {
-        writeln!(io::stderr(), "{} has no such remains.", path.display())?;
+        writeln!(io::stderr(), "{} has no such quarantined log.", path.display())?;
     }
     folders.sort();
     for (name, folder) in &folders {
@@ -158,7 +158,7 @@ pub(super) fn discard(args: &DiscardArgs) -> Result<(), Failure> {
     };
     let Some(paths) = paths else {
         return Err(Failure::usage(format!(
-            "{} has no removed records and no remains: name a folder {DIRECTORY}, or a folder *.damaged. A spare log \
+            "{} has no removed records and no quarantined logs: name a folder {DIRECTORY}, or a folder *.damaged. A stale copy \
              becomes such a folder when its disk is needed",
             args.path.display()
         )));

@@ -145,7 +145,7 @@ impl<W: Write> Show<W> {
         }
         match end {
             End::Clean => Ok(()),
-            End::Reserved { bytes } => writeln!(self.out, "  then {bytes} bytes of reserved room"),
+            End::Reserved { bytes } => writeln!(self.out, "  then {bytes} bytes of reserved space"),
             End::Unfinished { position, bytes } => writeln!(
                 self.out,
                 "  then {bytes} bytes from byte {position} on that are no whole frame: a write under way or cut off"

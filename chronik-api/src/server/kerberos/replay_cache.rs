@@ -47,7 +47,7 @@ impl ReplayCache {
         match self.put_in_place(path) {
             // The node must start on a full disk, so that its data can be deleted. Each login tries again.
             Err(why) if matches!(why.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) => {
-                tracing::warn!(path = %path.display(), %why, "Kerberos logins fail until there is room for the replay cache");
+                tracing::warn!(path = %path.display(), %why, "Kerberos logins fail until there is space for the replay cache");
                 Ok(())
             }
             created => created.map(drop),
@@ -112,7 +112,7 @@ impl ReplayCache {
             tracing::warn!(
                 path = %path.display(),
                 %why,
-                "no room is reserved for the Kerberos replay cache, so logins can fail while its disk is full. Free space and \
+                "no space is reserved for the Kerberos replay cache, so logins can fail while its disk is full. Free space and \
                  restart, or set sasl.gssapi.replay_cache to a file on another disk"
             );
         }

@@ -84,7 +84,7 @@ fn a_full_data_directory_is_an_obstacle_until_it_has_room() {
     fs::create_dir(nodes.path(1, "data")).and_then(|()| symlink("/dev/full", &file)).expect("linked");
     nodes.start_first();
     nodes.join(OTHER);
-    nodes.shows(OTHER, Kind::DataDirectoryUnwritable, "Make room");
+    nodes.shows(OTHER, Kind::DataDirectoryUnwritable, "Free up space");
     assert!(nodes.shows(OTHER, Kind::DiskFull, "")["what"].to_string().contains("on other nodes lead"));
     fs::remove_file(file).expect("removed");
     nodes.ends(Kind::DataDirectoryUnwritable);
@@ -115,7 +115,7 @@ fn a_single_broker_names_the_room_that_its_start_needs_and_then_deletes_topics()
     fs::write(&filler, vec![0; 24 << 20]).expect_err("it fills the file system");
     nodes.start(1);
     nodes.wait("the start is refused", || !nodes.is_running(1));
-    let text = "1/data is full: 0 KiB are free, and a start needs 1 MiB for the metadata. Make that room";
+    let text = "1/data is full: 0 KiB are free, and a start needs 1 MiB for the metadata. Free up that space";
     assert!(nodes.log(1).contains(text), "{}", nodes.log(1));
 
     let file = fs::File::options().write(true).open(filler).expect("opened");

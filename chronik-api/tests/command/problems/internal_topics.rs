@@ -45,7 +45,7 @@ async fn a_deleted_topic_is_named_until_there_is_room_to_create_it_again() {
     nodes.run("topic create large --partitions 3 --config chronik.undo.ms=0", "");
     nodes.delete_internal("__consumer_offsets");
     nodes.join(OTHER);
-    let problem = nodes.shows(OTHER, Kind::InternalTopicMissing, "make room below limits.partitions");
+    let problem = nodes.shows(OTHER, Kind::InternalTopicMissing, "delete topics to get below limits.partitions");
     assert!(problem["what"].as_str().is_some_and(|what| what.contains("__consumer_offsets")), "{problem}");
     assert!(nodes.try_run("cluster health", "").is_err());
     // After a restart, only the lookups of clients show that the topic is needed.
@@ -54,7 +54,7 @@ async fn a_deleted_topic_is_named_until_there_is_room_to_create_it_again() {
     nodes.join(OTHER);
     let mut client = nodes.client(1).await;
     assert_eq!(coordinator(&mut client, 0, "readers").await, ErrorCode::COORDINATOR_NOT_AVAILABLE);
-    nodes.shows(OTHER, Kind::InternalTopicMissing, "make room below limits.partitions");
+    nodes.shows(OTHER, Kind::InternalTopicMissing, "delete topics to get below limits.partitions");
     nodes.run("topic delete large", "");
     until("the group has a coordinator", async || coordinator(&mut client, 0, "readers").await == ErrorCode::NONE)
         .await;

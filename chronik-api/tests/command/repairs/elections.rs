@@ -87,7 +87,7 @@ async fn a_damaged_last_leader_without_syncs_advises_the_election_of_an_intact_r
     nodes.start(leader);
     nodes.wait_for_log(leader, "`chronik topic configure t unclean.leader.election.enable=true`");
     nodes.run("topic configure t unclean.leader.election.enable=true", "");
-    nodes.wait_for_log(leader, "the log was set aside, and is filled anew by its leader");
+    nodes.wait_for_log(leader, "the log was quarantined, and is filled anew by its leader");
     healthy(&nodes);
     assert!(nodes.records("t") == records(0..25));
 }

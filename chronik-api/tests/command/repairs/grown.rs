@@ -61,6 +61,6 @@ fn each_damaged_metadata_log_has_a_remedy_that_keeps_the_records() {
         healthy(&nodes);
         assert!(nodes.records("t") == records(0..2));
         assert_eq!(segment.metadata().expect("it is open").nlink(), 1, "the log was deleted");
-        assert!(!nodes.log(1).contains("was set aside"));
+        assert!(!nodes.log(1).contains("was quarantined"));
     }
 }

@@ -261,13 +261,13 @@ impl Scrape {
         out.gauge("chronik_maintenance_failing_partitions", help, self.snapshot.unmaintained)?;
 
         out.gauge("chronik_storage_bytes", "Bytes the logs occupy", usage.bytes)?;
-        let help = "Bytes kept so that deletions can be undone";
+        let help = "Bytes of soft-deleted topics and records";
         out.gauge("chronik_storage_kept_bytes", help, self.snapshot.kept_bytes)?;
         out.gauge("chronik_storage_memory_bytes", "Memory held for logs", usage.memory_bytes)?;
         let help = "Writes of records that bypassed the page cache";
         out.counter("chronik_storage_direct_writes", help, chronik_storage_segment::direct_writes())?;
         out.known_gauge("chronik_storage_device_bytes", "Size of the device", usage.device_total_bytes)?;
-        out.known_gauge("chronik_storage_device_free_bytes", "Room left on the device", usage.device_free_bytes)
+        out.known_gauge("chronik_storage_device_free_bytes", "Free space on the device", usage.device_free_bytes)
     }
 
     fn partitions(&self, out: &mut Families<'_>) -> fmt::Result {

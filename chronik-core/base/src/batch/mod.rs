@@ -164,7 +164,7 @@ impl Header {
     #[inline]
     pub fn parse_beginning(bytes: &[u8]) -> Result<Header, NotABatch> {
         let Some(fields) = bytes.first_chunk::<HEADER_BYTES>() else {
-            // The magic byte is at the same place in all versions. An old batch that is shorter than this header is
+            // The magic byte is at the same position in all versions. An old batch that is shorter than this header is
             // reported as an old version, not as truncated.
             return Err(match bytes.get(16) {
                 Some(&magic) if magic as i8 != MAGIC => NotABatch::Magic(magic as i8),

@@ -1,5 +1,5 @@
-//! *Remains*: logs that were set aside because they may have the last copy of records. They are never replaced, and are not served unless
-//! they are put back.
+//! *Quarantined logs*: logs that were taken out of use, but may have the last copy of records. They are never replaced,
+//! and are not served unless they are put back.
 
 use super::EngineError;
 use crate::ids::{LeaderEpoch, LogId, Offset};
@@ -12,7 +12,7 @@ use std::ops::Range;
 /// Earlier releases know no other suffix of such folders.
 const SUFFIX: &str = ".damaged";
 
-/// The name of a folder with remains: `ID.damaged`, `ID.1.damaged`, and so on.
+/// The name of the folder of a quarantined log: `ID.damaged`, `ID.1.damaged`, and so on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name {
     pub log: LogId,
@@ -39,7 +39,7 @@ impl fmt::Display for Name {
     }
 }
 
-/// What the files of remains show.
+/// What the files of a quarantined log show.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub bytes: u64,
@@ -70,19 +70,20 @@ pub struct Portion {
     pub next: Cursor,
 }
 
-/// The remains in an engine. Only the methods that add remains need free space.
+/// The quarantined logs in an engine. Only the methods that add one need free space.
 #[async_trait]
 pub trait RemainsStore: Send + Sync {
-    /// Like [`super::WalEngine::set_aside`], but earlier remains stay.
+    /// Like [`super::WalEngine::set_aside`], but logs that were quarantined earlier stay.
     async fn add(&self, id: LogId) -> Result<Name, EngineError>;
 
     /// Undoes [`Self::add`]. Fails if the engine has a log with that id.
     async fn put_back(&self, name: Name) -> Result<(), EngineError>;
 
-    /// Like [`super::WalEngine::salvage`] with `truncates`. A copy of the segment that loses bytes becomes remains first.
+    /// Like [`super::WalEngine::salvage`] with `truncates`. A copy of the segment that loses bytes is quarantined
+    /// first.
     async fn cut_end(&self, id: LogId, offset: Offset) -> Result<bool, EngineError>;
 
-    /// In order. An operator may delete remains at any time.
+    /// In order. An operator may delete quarantined logs at any time.
     async fn names(&self) -> Result<Vec<Name>, EngineError>;
 
     async fn summary(&self, name: Name) -> Result<Summary, EngineError>;

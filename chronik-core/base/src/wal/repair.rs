@@ -48,6 +48,6 @@ pub trait Repairable: Send + Sync {
 
 /// The new content of a damaged segment.
 pub trait Rewrite: Replacement {
-    /// Adds a range that stays damaged. Returns [`WalError::Corrupt`] if its remains would be lost.
+    /// Adds a range that stays damaged. Returns [`WalError::Corrupt`] if its corrupt data would be lost.
     fn keep(&mut self, damage: Damage) -> Result<(), WalError>;
 }

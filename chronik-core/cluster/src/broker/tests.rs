@@ -397,7 +397,7 @@ async fn a_replica_that_was_filled_again_wins_after_transient_failures_of_its_ma
     let fence = vec![(ME, cluster.image.broker(ME).expect("registered").epoch)];
     cluster.apply(controller::update_broker_states(&cluster.image, &Verdict { fence, ..Verdict::default() }).records);
     cluster.go_back_from_cold(Some(2)).await;
-    // With a device, the engine can set the copy aside.
+    // With a device, the engine can quarantine the copy.
     cluster.failures.device_bytes.store(1 << 30, Ordering::Relaxed);
     cluster.failures.writes_of_values.store(true, Ordering::Relaxed);
     let (node, _) = cluster.start_with(false, Orders::default()).await;

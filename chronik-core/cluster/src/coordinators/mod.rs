@@ -70,7 +70,7 @@ pub struct Coordinators<K: Kind> {
     metadata: MetadataLog,
     partitions: Arc<PartitionTable>,
     shards: RwLock<BTreeMap<i32, RunningShard<K>>>,
-    /// Not an asynchronous lock: a request whose turn to be polled has not come must not hold up the others.
+    /// Not an asynchronous lock: a request that is not being polled yet must not block the others.
     shard_tasks: Mutex<ShardTasks>,
 }
 

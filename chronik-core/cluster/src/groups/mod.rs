@@ -210,7 +210,7 @@ impl Groups {
         }
     }
 
-    /// Moves or deletes the committed offsets of a topic that is kept, was restored, or was erased.
+    /// Moves or deletes the committed offsets of a topic that is soft-deleted, was restored, or was erased.
     pub fn follow_topic(&self, image: &Image, id: TopicId) {
         for shard in self.shards() {
             shard.if_loaded(|coordinator, _| {

@@ -134,7 +134,7 @@ impl Balancing {
         stream::iter(nodes).map(ask).buffered(ASKED_MAX).filter_map(std::future::ready).collect().await
     }
 
-    /// The newest image, with the obstacles of the brokers.
+    /// The newest image, with the demotion reasons of the brokers.
     fn image(&self) -> Arc<Image> {
         let mut image = Image::clone(&self.metadata.image());
         image.set_obstacles(self.controller_client.obstacles());

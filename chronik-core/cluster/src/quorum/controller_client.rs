@@ -68,7 +68,7 @@ pub struct ControllerClient {
     locals: mpsc::Sender<LocalRequest>,
     pending: Mutex<BTreeMap<u64, PendingRequest>>,
     next: AtomicU64,
-    /// The obstacles of all brokers, from the controller's last answer to a heartbeat.
+    /// The demotion reasons of all brokers, from the controller's last answer to a heartbeat.
     obstacles: Mutex<Arc<Obstacles>>,
     /// See [`Self::rooms`].
     pub(super) rooms: Mutex<Arc<Rooms>>,

@@ -33,8 +33,8 @@ const SEGMENT_BYTES: u64 = 8 << 20;
 const QUEUED_BYTES_MAX: usize = 8 << 20;
 /// Bytes read at a time.
 const READ_BYTES: usize = 1 << 20;
-/// If the disk fills up after the engine has accepted an append, the append waits for room without an error. Otherwise it is
-/// complete when the queue has been written.
+/// If the disk fills up after the engine has accepted an append, the append waits for space without an error. Otherwise
+/// it is complete when the queue has been written.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 const DIRECTORY_ID: &str = "directory.id";
 /// The id of the node that owns the directory: four bytes, big-endian. Earlier releases do not write it.
@@ -335,7 +335,7 @@ impl Disk {
     fn release_reserve(&self) -> bool {
         let is_released = self.reserve.release();
         if is_released {
-            tracing::warn!("the disk is full: the metadata log uses its reserve; make room on the disk soon");
+            tracing::warn!("the disk is full: the metadata log uses its reserve; free up space on the disk soon");
         }
         is_released
     }

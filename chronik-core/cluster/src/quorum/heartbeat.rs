@@ -171,7 +171,7 @@ impl HeartbeatTask {
     }
 }
 
-/// A lack of room has the same effects.
+/// A lack of space has the same effects.
 fn add_lack_of_disk(obstacles: &mut BrokerObstacles, why: Option<String>) {
     if !obstacles.contains_key(&Obstacle::NoRoom) {
         obstacles.extend(why.map(|why| (Obstacle::NoDisk, description(why))));

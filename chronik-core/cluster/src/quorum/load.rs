@@ -49,7 +49,7 @@ impl Traffic {
 
     pub fn load(&self, partitions: &PartitionTable, image: &Image) -> Load {
         let engine = image.defaults().storage.default_name();
-        // Deleted topics are erased when the room is needed.
+        // Soft-deleted topics are erased when the space is needed.
         let kept = partitions.kept.deleted_bytes(engine);
         let used = |(total, free): (u64, u64)| Device { total, used: total.saturating_sub(free.saturating_add(kept)) };
         let engines = partitions.engines();

@@ -94,7 +94,7 @@ pub enum NodeError {
     /// The directory has another id now. The node must be started again.
     #[error(
         "the data directory is an older copy of that of node {node}, such as a snapshot or a clone: {evidence}. It gives up its vote \
-         and its place in the in-sync sets, keeps its logs, and joins the cluster at its next start"
+         and its in-sync status, keeps its logs, and joins the cluster at its next start"
     )]
     OlderCopy { node: NodeId, evidence: Evidence },
 }

@@ -1,5 +1,5 @@
-//! The obstacles of this broker ([`chronik_core::metadata::obstacles`]): finds a lack of room, and collects the others
-//! for the heartbeats.
+//! The demotion reasons of this broker ([`chronik_core::metadata::obstacles`]): finds a lack of free space, and
+//! collects the others for the heartbeats.
 
 use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle, description};
 use chronik_core::problems::remedy;
@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// How often the free space is measured while there is no room.
+/// How often the free space is measured while the engines lack space.
 const MEASURE_EVERY: Duration = Duration::from_secs(1);
 
 /// What this broker has found itself.
@@ -37,19 +37,19 @@ impl OwnObstacles {
         self.receiver.borrow().keys().copied().any(is)
     }
 
-    /// Passes an observation to the episode of an obstacle, and sets or removes the obstacle. `fault` describes it.
+    /// Passes an observation to the episode of a demotion reason, and sets or removes the reason. `fault` describes it.
     pub fn observe(&self, obstacle: Obstacle, episode: &mut Episode, now: Monotonic, fault: Option<String>) {
         if !episode.observe(now, fault.is_some()) {
             return;
         }
         match &fault {
             Some(text) => tracing::error!("this node hands over its partitions: {text}. {}", remedy(obstacle)),
-            None => tracing::info!("the obstacle {} of this node has ended", obstacle.word()),
+            None => tracing::info!("the demotion reason {} of this node has ended", obstacle.word()),
         }
         self.set(obstacle, fault);
     }
 
-    /// Sets an obstacle with its description for operators, or removes it.
+    /// Sets a demotion reason with its description for operators, or removes it.
     pub fn set(&self, obstacle: Obstacle, text: Option<String>) {
         // The lock joins reading and replacing the value.
         let sender = lock(&self.sender);
@@ -66,7 +66,7 @@ impl OwnObstacles {
 }
 
 /// Reports [`Obstacle::NoRoom`] while the storage engines refuse records. `refusals` is notified of each refusal, and
-/// `text` describes the place of the records.
+/// `text` describes where the records are stored.
 pub async fn watch_room(
     runtime: Runtime,
     refusals: Arc<Notify>,
@@ -83,7 +83,7 @@ pub async fn watch_room(
                 () = runtime.sleep(MEASURE_EVERY) => {
                     room.measured(runtime.monotonic(), engines.emptiest_device());
                     if !room.is_full() {
-                        tracing::info!("there is room for records again ({text}): this broker may lead partitions");
+                        tracing::info!("there is space for records again ({text}): this broker may lead partitions");
                         own.set(Obstacle::NoRoom, None);
                     }
                 }
@@ -92,7 +92,7 @@ pub async fn watch_room(
             refusals.notified().await;
             room.refused(runtime.monotonic());
             tracing::error!(
-                "there is no room for records ({text}): in-sync replicas on other brokers take over the partitions of this one; \
+                "there is no space for records ({text}): in-sync replicas on other brokers take over the partitions of this one; \
                  free space, add some, or shorten the retention of a topic"
             );
             own.set(Obstacle::NoRoom, Some(text.clone()));

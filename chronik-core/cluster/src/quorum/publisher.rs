@@ -73,7 +73,7 @@ impl Publisher {
         self.flush();
     }
 
-    /// Sends the pending update if the queue has room.
+    /// Sends the pending update if the queue is not full.
     pub fn flush(&mut self) {
         let Some(update) = self.pending.take() else { return };
         match self.items.try_send(Item::Update(update)) {
@@ -86,8 +86,8 @@ impl Publisher {
 
     /// Registers a listener. `reply` is sent when [`MetadataListener::begin`] has returned.
     pub fn listen(&self, listener: Arc<dyn MetadataListener>, reply: oneshot::Sender<()>) {
-        // Listeners are registered at the start of the broker, when the queue has room. If it had none, `reply` would
-        // be dropped, which the caller notices.
+        // Listeners are registered at the start of the broker, when the queue is not full. If it were, `reply` would be
+        // dropped, which the caller notices.
         let _ = self.items.try_send(Item::Listen(listener, reply));
     }
 

@@ -63,8 +63,8 @@ impl Remains {
         Ok(Self { image, directory_id, members: recovered.members(), recovered })
     }
 
-    /// Writes the state of the cluster of one to the disk that these remains were read from. Returns its metadata. `address` is
-    /// that of the node's Raft plane.
+    /// Writes the state of the cluster of one to the disk that this local metadata was read from. Returns its metadata.
+    /// `address` is that of the node's Raft plane.
     pub async fn recover(
         self,
         runtime: &Runtime,

@@ -4,8 +4,8 @@
 //! share is full gets no further downloads. So a consumer with more partitions than chunks fit reads them in turns, and nothing
 //! is downloaded twice, however slow it is. One share stays free for the next reader and for searches.
 //!
-//! A chunk that no reader holds stays until its memory is needed. A held one is dropped only if its reader is above its share,
-//! or if the held ones leave no room for a download.
+//! A chunk that no reader holds stays until its memory is needed. A held one is dropped only if its reader is above its
+//! share, or if the held ones leave no memory for a download.
 
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::time::Monotonic;
@@ -25,7 +25,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const HELD_MAX: Duration = Duration::from_secs(600);
 /// A reader that gets only refusals in this many ticks no longer wants its chunks: it has paused or left their partitions.
 const REFUSALS_MAX: u8 = 3;
-/// The partitions of a reader that have a read-ahead. With more, its share has no room for one.
+/// The partitions of a reader that have a read-ahead. With more, its share is too small for one.
 const CURSORS_MAX: usize = 256;
 /// The tasks of one reader, so that the requests of others do not wait behind thousands. Twice those that a node has under way.
 const TASKS_MAX: usize = 64;
@@ -150,7 +150,8 @@ impl<T> Chunks<T> {
         found
     }
 
-    /// Notes a read of these bytes that has ended at `next`. Returns how many bytes after the chunk should be downloaded now.
+    /// Records a read of these bytes that has ended at `next`. Returns how many bytes after the chunk should be
+    /// downloaded now.
     pub fn took(&mut self, reader: ReaderId, key: Key, next: Offset, bytes: usize, now: Monotonic) -> usize {
         let (log, generation, end) = key;
         let is_finished = next == end;
@@ -180,7 +181,7 @@ impl<T> Chunks<T> {
         if has_successor || ahead < slot.bytes { 0 } else { ahead }
     }
 
-    /// Counts a task of the reader, unless it has too many, or the task would find no room for its download.
+    /// Counts a task of the reader, unless it has too many, or the task would find no budget for its download.
     pub fn begin_task(&mut self, reader: ReaderId, purpose: Purpose) -> bool {
         let Some(share) = self.readers.get(&reader) else { return false };
         let may_begin = match purpose {
@@ -198,7 +199,7 @@ impl<T> Chunks<T> {
         }
     }
 
-    /// The place for a download, and whether it is new. `None` if the chunk does not fit into the reader's share.
+    /// The slot for a download, and whether it is new. `None` if the chunk does not fit into the reader's share.
     pub fn admit(
         &mut self,
         reader: Option<ReaderId>,
@@ -228,7 +229,7 @@ impl<T> Chunks<T> {
         Some((content, is_new))
     }
 
-    /// Notes the end of a download.
+    /// Records the end of a download.
     pub fn loaded(&mut self, key: Key, now: Monotonic) {
         let Some(slot) = self.slots.get_mut(&key) else { return };
         slot.loaded_at = now;

@@ -26,7 +26,7 @@ const TURN_TIMEOUT: Duration = Duration::from_secs(60);
 /// Whether the commit holds, or why that is not known.
 type Outcome = Result<bool, String>;
 
-/// The commits that wait for their turn. Each has a caller that waits for it: an upload, a retention, or a client's request.
+/// The commits that are queued. Each has a caller that waits for it: an upload, a retention, or a client's request.
 #[derive(Default)]
 pub(super) struct Commits {
     queued: Mutex<VecDeque<(Commit, oneshot::Sender<Outcome>)>>,

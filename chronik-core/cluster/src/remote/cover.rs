@@ -1,6 +1,7 @@
 //! Reads objects back before their local copies are deleted ([`chronik_core::remote::cover`]).
 //!
-//! These reads use no cache, and `remote.upload_bytes_per_second` does not limit them: a disk may be waiting for the room.
+//! These reads use no cache, and `remote.upload_bytes_per_second` does not limit them: a disk may be waiting for the
+//! space.
 
 use super::health::Activity;
 use super::leader::Leading;
@@ -20,19 +21,21 @@ use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Partitions of a node whose objects are read at the same time, each with one request. Most turns for reads stay with clients.
+/// Partitions of a node whose objects are read at the same time, each with one request. Most permits for reads are left
+/// for clients.
 pub(super) const READ_BACKS_MAX: usize = 8;
-/// Objects in one turn. Then other partitions get theirs, and the trim can begin.
+/// Objects that are read with one permit. Then other partitions get it, and the trim can begin.
 const OBJECTS_PER_TURN: usize = 256;
-/// The pause after a failure doubles up to this. An attempt reads the manifest and what has failed, but no covered object.
+/// The pause after a failure doubles up to this. An attempt reads the manifest and what has failed, but no object that
+/// has passed the check.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 /// An idle task looks for its replica this often, since that may have been opened again.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// How long the objects of one partition of a deleted topic are read at a time. A disk waits for the room.
+/// How long the objects of one partition of a deleted topic are read at a time. A disk waits for the space.
 const DELETED_READS_MAX: Duration = Duration::from_secs(3);
 /// Failed reads of such a partition, after which it keeps its records for now.
 const DELETED_ATTEMPTS: usize = 3;
-/// A log that must be emptied waits this long for a store that returns nothing. Then its records are kept aside.
+/// A log that must be emptied waits this long for a store that returns nothing. Then its records are saved.
 const RESET_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// Adds the offsets to a loss.
@@ -94,8 +97,9 @@ impl Remote {
         Ok(needed.len())
     }
 
-    /// For a deleted topic: the offset below which the store returns the records of a log that begins at `local_start`. Without an
-    /// error, an offset below the floor means that the time has run out. One task calls this, so it waits for no turn.
+    /// For a deleted topic: the offset below which the store returns the records of a log that begins at `local_start`.
+    /// Without an error, an offset below the floor means that the time has run out. One task calls this, so it waits
+    /// for no permit.
     pub async fn cover_deleted(
         &self,
         log: LogId,
@@ -144,7 +148,7 @@ impl Uploaded for Remote {
             }
             let count = self.read_back_count.get();
             let Ok(turn) = self.runtime.timeout(RESET_WAIT_MAX, self.read_backs.acquire()).await else {
-                // The wait for a turn counts only if the store has answered no other partition either.
+                // The wait for a permit counts only if the store has answered no other partition either.
                 if self.read_back_count.get() == count {
                     waited = RESET_WAIT_MAX;
                 }
@@ -200,7 +204,7 @@ impl Uploaded for Remote {
 }
 
 impl Leading {
-    /// Covers the trims that wait.
+    /// Runs the redundancy checks for the trims that wait.
     pub(super) async fn run_cover(&self) {
         let runtime = &self.remote.runtime;
         let pointer = || self.remote.metadata.image().pointer(self.log);
@@ -242,7 +246,7 @@ impl Leading {
         }
     }
 
-    /// Extends the cover towards `wanted`.
+    /// Extends the redundant range towards `wanted`.
     async fn cover(&self, partition: &Partition, wanted: Offset) -> Result<(), RemoteError> {
         let mut cover = partition.trims().cover.lock().await;
         self.check_leads(partition)?;

@@ -187,7 +187,7 @@ impl Health {
         lock(&self.known).failures.remove(&(activity, Some(log)));
     }
 
-    /// Adds the offset to the failed read that was just noted, if that has met a loss.
+    /// Adds the offset to the failed read that was just recorded, if that has met a loss.
     pub fn note_read_at(&self, log: LogId, offset: Offset) {
         if let Some(failure) = lock(&self.known).failures.get_mut(&(Activity::Read, Some(log))) {
             failure.read_at = failure.lost.as_ref().map(|_| offset);

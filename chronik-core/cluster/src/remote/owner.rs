@@ -63,7 +63,7 @@ struct Answered {
     since: Monotonic,
 }
 
-/// What the controller remembers between its turns.
+/// What the controller remembers between its rounds.
 #[derive(Default)]
 struct Claiming {
     /// The claim that it has committed and not yet written.

@@ -205,7 +205,7 @@ impl Reads {
                 }
                 Task::Manifest => reads.index.manifest(log, &head).await.map(|_| false),
             };
-            // A download that found no room says nothing about the store.
+            // A download that found no budget says nothing about the store.
             if kind == Kind::Download && outcome != Ok(false) && !partition.is_closed() {
                 let mut deletion = None;
                 if outcome.as_ref().is_err_and(RemoteError::is_loss)
@@ -246,8 +246,9 @@ impl Reads {
         self.search(log, head, from, time, |batches| batches).await
     }
 
-    /// Like [`Reads::read`], and returns what `look` finds in the chunk. So a caller that does not run holds no chunk. If the
-    /// caller gives up, a search that has begun continues for its next attempt, and one that waits for its turn ends.
+    /// Like [`Reads::read`], and returns what `look` finds in the chunk. So a caller that does not run holds no chunk.
+    /// If the caller gives up, a search that has begun continues for its next attempt, and one that waits for a permit
+    /// ends.
     pub async fn search<T: Send + 'static>(
         self: &Arc<Self>,
         log: LogId,
@@ -258,7 +259,8 @@ impl Reads {
     ) -> Result<Option<T>, RemoteError> {
         let (mut sender, receiver) = oneshot::channel();
         let reads = self.clone();
-        // A task of its own, since others may wait for its turn or its chunk: a connection does not always run its requests.
+        // A task of its own, since others may wait for its permit or its chunk: a connection does not always run its
+        // requests.
         self.runtime.spawn(async move {
             let _turn = tokio::select! {
                 biased;
@@ -271,7 +273,7 @@ impl Reads {
         receiver.await.unwrap_or(Err(RemoteError::Outdated))
     }
 
-    /// `None` if there is no such chunk, or no room for it in the reader's share.
+    /// `None` if there is no such chunk, or it does not fit into the reader's share.
     async fn find(
         &self,
         reader: Option<ReaderId>,

@@ -15,7 +15,8 @@ use std::time::Duration;
 
 /// One of this many sweeps lists all objects, for writes that arrived late: once a day by default.
 const FULL_EVERY: u64 = 144;
-/// Sweeps of all partitions at the same time. They leave most turns for listings to those of the claims, which uploads wait for.
+/// Sweeps of all partitions at the same time. They leave most permits for listings to those of the claims, which
+/// uploads wait for.
 pub(super) const SWEEPS_MAX: usize = 8;
 
 impl Leading {
@@ -24,7 +25,8 @@ impl Leading {
             return;
         }
         let (runtime, delay) = (&self.remote.runtime, self.remote.config.delete_delay_ms.duration());
-        // All partitions begin together after a start or a change of leader. Each takes its own place in the interval.
+        // All partitions begin together after a start or a change of leader. Each starts at a random time in the
+        // interval.
         runtime.sleep(Duration::from_millis(runtime.seed() % (delay.as_millis() as u64).max(1))).await;
         let mut swept: Option<Head> = None;
         for round in 0..u64::MAX {

@@ -304,7 +304,7 @@ impl<'a> Attempt<'a> {
         }
         self.update(|entry| {
             entry.unchecked.retain(|offset| !self.known.unchecked.contains(offset));
-            // Such a place may be damaged again later.
+            // Such an offset may be damaged again later.
             entry.reported.retain(|offset| !damage.iter().any(|it| it.offsets.contains(offset)));
             entry.has_read_errors &= is_unreadable(&damage);
             if damage.is_empty() && !entry.ranges.is_empty() {

@@ -17,7 +17,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(8);
 const LOGS_MAX: usize = 1_000;
 
 impl Repairs {
-    /// Whether another node may be asked for its spares and other copies.
+    /// Whether another node may be asked for its stale copies and other copies.
     pub(super) fn can_list_copies(&self, node: NodeId) -> bool {
         self.metadata.image().broker(node).is_some_and(|broker| !broker.fenced)
     }

@@ -3,7 +3,7 @@
 //! - [`scrub`]: checks all logs, in the background or for a command.
 //! - [`attempt`]: repairs one replica. [`rewriting`]: writes a segment or a log again.
 //! - [`sources`]: the copies of other replicas. [`handing_over`]: lets them lead while a repair waits.
-//! - [`elsewhere`]: reads other replicas and the store for tests of cover.
+//! - [`elsewhere`]: reads other replicas and the store for redundancy checks.
 //! - [`inventory`]: asks all nodes for their copies before an operator accepts a loss.
 //! - [`unopened`]: lets leaders fill the logs that cannot be opened.
 //! - [`removals`]: keeps reassignments from deleting those copies.
@@ -41,7 +41,8 @@ use tokio::sync::Notify;
 
 /// The name of this task in the status.
 pub const TASK: &str = "repair";
-/// Replicas that are repaired at a time. Each needs a few MiB, and room for one segment. For a plug-in, see [`rewriting::patches`].
+/// Replicas that are repaired at a time. Each needs a few MiB, and space for one segment. For a plug-in, see
+/// [`rewriting::patches`].
 const ATTEMPTS_MAX: usize = 2;
 /// How often waiting repairs are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(250);

@@ -101,7 +101,8 @@ pub(super) async fn substitutes(
     Ok(all)
 }
 
-/// The batches for the damaged ranges of a log that is rebuilt, which needs room for the whole log. `None` if one has no copy.
+/// The batches for the damaged ranges of a log that is rebuilt, which needs space for the whole log. `None` if one has
+/// no copy.
 pub(super) async fn patches(
     sources: &mut Sources<'_>,
     damaged: Vec<Range<Offset>>,
@@ -136,7 +137,8 @@ pub(super) fn segment_of(stored: &Stored, offset: Offset) -> Option<(Range<Offse
     Some((segment.base..segment.end, segment.sealed))
 }
 
-/// Rewrites the segment with this offset. Returns [`WalError::Corrupt`] if that would lose the remains of a range without a copy.
+/// Rewrites the segment with this offset. Returns [`WalError::Corrupt`] if that would lose the corrupt data of a range
+/// without a copy.
 pub(super) async fn rewrite(
     sources: &mut Sources<'_>,
     partition: Option<&Partition>,

@@ -1,4 +1,5 @@
-//! The copies that other replicas and spares have of a damaged range. They travel as operations, on the connection for metadata.
+//! The copies that other replicas and stale copies have of a damaged range. They travel as operations, on the
+//! connection for metadata.
 
 use super::Repairs;
 use chronik_core::batch::{Batch, batches};
@@ -28,7 +29,8 @@ pub const RECORDS_BYTES_MAX: usize = FORWARD_BYTES_MAX / 3 * 2;
 
 pub async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) -> Result<Offer, WalError> {
     let engines = repairs.partitions.engines();
-    // The asker learns of the disk when it asks for spares, and then waits for it unless the operator has said otherwise.
+    // The asker learns of the disk when it asks for stale copies, and then waits for it unless the operator has said
+    // otherwise.
     if engines.waits_for_disk(from.log()) {
         let image = repairs.metadata.image();
         let compacts = image.topic_by_id(from.log().topic).is_some_and(|topic| topic.config.cleanup_policy.compact);
@@ -143,9 +145,9 @@ pub(super) struct Sources<'a> {
     pub is_last_resort: bool,
     /// Those that have not answered. They are not asked again.
     pub away: BTreeSet<NodeId>,
-    /// The nodes that have no spares, or have not answered for them. They are not asked for spares again.
+    /// The nodes that have no stale copies, or have not answered for them. They are not asked for stale copies again.
     pub without_spares: BTreeSet<NodeId>,
-    /// Why a spare may have been overlooked. It is known once a range has had no copy.
+    /// Why a stale copy may have been overlooked. It is known once a range has had no copy.
     pub awaited_spare: Option<Unrepaired>,
     /// The highest start of their logs.
     pub log_start: Offset,
@@ -176,7 +178,7 @@ impl Sources<'_> {
         }
     }
 
-    /// `None` after the last spare of the node.
+    /// `None` after the last stale copy of the node.
     async fn ask_spare(&mut self, node: NodeId, number: usize, offsets: &Range<Offset>) -> Option<Offer> {
         let repairs = self.repairs;
         let is_own = node == repairs.node;
@@ -241,7 +243,7 @@ impl Sources<'_> {
         let offered = Payload::from(bytes::Bytes::from(offer.records().unwrap_or_default()));
         let is_compacted = self.compacted_to.is_some() || offer.compacted_to.is_some();
         let mut found = usable(damage, &offered, self.epochs.as_ref().filter(|_| !is_compacted));
-        // A spare may be so old that it would bring back many deleted keys.
+        // A stale copy may be so old that it would bring back many deleted keys.
         let takes_other_forms = self.is_last_resort && kind == Kind::Serving && found.is_empty();
         if let (Some(upto), Some(epochs), true) = (self.compacted_to, &self.epochs, takes_other_forms) {
             found = last_resort(damage, &offered, epochs, upto);

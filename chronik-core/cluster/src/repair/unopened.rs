@@ -1,7 +1,7 @@
 //! Lets a log that cannot be opened be filled again, once its leader has verified its own whole log.
 //!
-//! While too few replicas are in sync, the controller still counts on such a log. Two replicas would never be enough again. So the
-//! node also tells the controller to stop that. The log becomes remains, and nothing is deleted here.
+//! While too few replicas are in sync, the controller still counts on such a log. Two replicas would never be enough
+//! again. So the node also tells the controller to stop that. The log is quarantined, and nothing is deleted here.
 
 use super::Repairs;
 use super::sources::ANSWER_WITHIN;

@@ -115,7 +115,7 @@ impl Authentication {
             hashing: Arc::new(Semaphore::new((processors / 2).max(1))),
             ticket_checks: Arc::new(Semaphore::new((processors / 2).max(2))),
             kerberos: OnceLock::new(),
-            // The others leave room for clients that need not wait.
+            // The other half is left for clients that need not wait.
             turns: Turns::new(runtime.clone(), (count_max / 2).max(1)),
             session_questions: Semaphore::new(SESSION_QUESTIONS_MAX),
             verified: Mutex::default(),

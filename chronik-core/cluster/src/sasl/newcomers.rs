@@ -13,7 +13,8 @@ use tokio::sync::oneshot;
 
 /// The largest request before the authentication. Kafka's default.
 pub const REQUEST_BYTES_MAX: usize = 512 * 1024;
-/// Memory for requests above 16 KiB of all newcomers. Only OAuth tokens and Kerberos tickets may be that large.
+/// Memory for requests above 16 KiB of all unauthenticated connections. Only OAuth tokens and Kerberos tickets may be
+/// that large.
 const MEMORY_BYTES: usize = 16 * REQUEST_BYTES_MAX;
 /// A connection is not closed in favour of others before this time has passed. It is enough to authenticate.
 const PLACE_KEPT: Duration = Duration::from_secs(1);
@@ -122,7 +123,7 @@ impl Drop for Newcomer {
     }
 }
 
-/// Marks a newcomer as waiting for its client.
+/// Marks an unauthenticated connection as waiting for its client.
 struct Waiting<'a>(&'a Newcomers, u64);
 
 impl<'a> Waiting<'a> {

@@ -1,11 +1,11 @@
 //! Attempts to authenticate that wait until their password may be checked.
 //!
-//! After many wrong passwords ([`super::failures`]), further ones are checked slowly. An attempt waits here for its turn, so that
-//! a right password gets through while other clients still use a wrong one. A right password costs nothing: the next attempt
-//! follows at once.
+//! After many wrong passwords ([`super::failures`]), further ones are checked slowly. An attempt waits in this login
+//! throttle for a permit, so that a right password gets through while other clients still use a wrong one. A right
+//! password costs nothing: the next attempt follows at once.
 //!
-//! **Order.** The newest and the oldest attempt at an address get the next turn alternately. So a client that comes after many
-//! others is checked soon, and one that waits patiently is checked, too, while others try again and again.
+//! **Order.** The newest and the oldest attempt at an address get the next permit alternately. So a client that comes
+//! after many others is checked soon, and one that waits patiently is checked, too, while others try again and again.
 
 use super::failures::{Failures, beginning, network};
 use chronik_core::time::Monotonic;
@@ -37,7 +37,7 @@ struct State {
 
 #[derive(Default)]
 struct Queue {
-    /// Whether the oldest attempt gets the next turn.
+    /// Whether the oldest attempt gets the next permit.
     oldest_next: bool,
     /// In the order of arrival.
     attempts: BTreeMap<u64, Waiting>,
@@ -56,7 +56,7 @@ struct Waiting {
 )]
 pub struct Unchecked;
 
-/// The turn to check one password. It counts as a failure unless [`Turn::was_right`] is called.
+/// The permit to check one password. It counts as a failure unless [`Turn::was_right`] is called.
 pub struct Turn<'a> {
     turns: &'a Turns,
     address: IpAddr,
@@ -69,7 +69,7 @@ impl Turn<'_> {
     }
 }
 
-/// The place of a waiting attempt.
+/// The entry of a waiting attempt in the queue.
 struct Place<'a> {
     turns: &'a Turns,
     address: IpAddr,
@@ -82,7 +82,7 @@ impl Drop for Place<'_> {
     fn drop(&mut self) {
         self.turns.state().remove(self.address, self.number);
         if self.turn.try_recv().is_ok() {
-            // The client has gone before it could use its turn.
+            // The client has gone before it could use its permit.
             self.turns.take_back(self.address, self.user);
         }
     }
@@ -116,7 +116,7 @@ impl Turns {
             let next = self.state().failures.next_check(address, user);
             match self.runtime.timeout_at(next.min(until), &mut place.turn).await {
                 Ok(Ok(())) => return Ok(turn),
-                // Newer attempts have taken all places.
+                // Newer attempts have filled the queue.
                 Ok(Err(_)) => return Err(Unchecked),
                 Err(_) => {}
             }
@@ -142,7 +142,7 @@ impl Turns {
 }
 
 impl State {
-    /// Counts a failure in advance if a password may be checked now. Otherwise the attempt gets a place in the queue.
+    /// Counts a failure in advance if a password may be checked now. Otherwise the attempt is queued.
     fn enter(
         &mut self,
         now: Monotonic,
@@ -182,7 +182,7 @@ impl State {
         Some(waiting)
     }
 
-    /// Gives turns to waiting attempts at an address, as long as passwords may be checked.
+    /// Gives permits to waiting attempts at an address, as long as passwords may be checked.
     fn hand_out(&mut self, now: Monotonic, address: IpAddr) {
         while let Some(queue) = self.queues.get_mut(&address) {
             let failures = &self.failures;
@@ -302,7 +302,7 @@ mod tests {
         };
         let attempts = [next(30), next(30), next(30)];
         tokio::task::yield_now().await;
-        // A client that goes leaves its place.
+        // A client that disconnects leaves the queue.
         attempts[1].abort();
         let [oldest, _, newest] = attempts;
         assert!(!oldest.await.expect("ended"), "the oldest one has made room");

@@ -22,7 +22,7 @@ pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(2), Duration::from_millis(200));
 /// A schema with its references can be larger than a message between nodes. So an answer has no further reference after this size.
 const REFERENCES_PART_BYTES: usize = 2 << 20;
-/// Room for the header of a message between nodes.
+/// Space for the header of a message between nodes.
 const HEADER_BYTES_MAX: usize = 1 << 10;
 
 /// The leader of the registry's topic. The outer `None` means that there is no topic.

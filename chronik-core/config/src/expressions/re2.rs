@@ -319,7 +319,7 @@ impl<'a> Parser<'a> {
     /// Takes a class after its opening bracket.
     fn bracketed(&mut self) -> Result<(), String> {
         let (is_negated, mut all, mut is_first) = (self.skip("^"), Vec::new(), true);
-        // A closing bracket in the first place is a member.
+        // A closing bracket in the first position is a member.
         while std::mem::take(&mut is_first) || !self.skip("]") {
             let class = if self.rest.starts_with("[:") && self.rest.contains(":]") {
                 let name = self.until(":]").and_then(|text| text.strip_prefix("[:")).unwrap_or_default();

@@ -28,7 +28,7 @@ pub(super) fn of_setting(value: &str) -> Login {
     of_module("Kafka's sasl.jaas.config", jaas::parse(value).first())
 }
 
-/// `subject` names the place of the module.
+/// `subject` names where the module is configured.
 fn of_module(subject: &str, module: Option<&Module>) -> Login {
     let class = module.and_then(|module| module.class.rsplit('.').next()).unwrap_or_default();
     let all = format!("{USERS}. For Kerberos, set {KEYTAB}");

@@ -25,7 +25,7 @@ pub(super) struct Prefix {
 /// Splits a key into its prefix and the setting, in lower case and with dots. `is_known` recognizes settings without a prefix. If
 /// none is recognized, the name of the listener is taken to have one part.
 pub(super) fn split(key: &str, is_known: impl Fn(&str) -> bool) -> (Prefix, String) {
-    // Each byte keeps its place.
+    // Each byte keeps its position.
     let dotted = key.to_ascii_lowercase().replace('_', ".");
     let Some(rest) = dotted.strip_prefix(LISTENER) else {
         let (mechanism, setting) = without_mechanism(&dotted);

@@ -1,7 +1,8 @@
 //! One fetch session: its partitions in their order, and which of them the next fetch must read.
 //!
 //! **Invariant.** Each partition is due, or its replica reports its next change to the session's [`Watch`], with the
-//! partition's turn as the key. Only a completed fetch ends being due, so a cancelled one loses no change.
+//! partition's number in the fetch order as the key. Only a completed fetch ends being due, so a cancelled one loses no
+//! change.
 
 use super::{PartitionResult, Target, TopicRef};
 use crate::handler::Call;
@@ -48,7 +49,7 @@ pub(crate) struct Session {
     pub(super) by_topic_id: bool,
     pub(super) created: Timestamp,
     pub(super) last_used: Timestamp,
-    /// By their turns, which only grow.
+    /// By their numbers in the fetch order, which only grow.
     entries: BTreeMap<u64, Entry>,
     turns: HashMap<(TopicRef, i32), u64>,
     last_turn: u64,
@@ -96,7 +97,7 @@ impl Session {
         self.turns.get(&(target.topic.clone(), target.partition)).copied()
     }
 
-    /// The partitions whose replicas have changed become due. Returns their turns.
+    /// The partitions whose replicas have changed become due. Returns their numbers in the fetch order.
     pub fn take_changes(&mut self) -> Vec<u64> {
         let mut changed = self.watch.take();
         changed.retain(|turn| self.entries.contains_key(turn));

@@ -2,7 +2,7 @@
 //! that authenticate their holder as their owner (KIP-48).
 //!
 //! A change is acknowledged when all active brokers have applied it: then each of them accepts a new token, and none a
-//! removed one. The responses have no room for an error message, so the log contains the reason of a refusal.
+//! removed one. The responses have no field for an error message, so the log contains the reason of a refusal.
 //!
 //! A client needs no right for its own tokens. So these requests are recorded in the audit log here ([`record`]), besides the
 //! rights that the authorizer checks.

@@ -1,5 +1,5 @@
 //! DeleteTopics (20): by name up to version 5, by name or id from version 6. When the response is sent, the logs are
-//! deleted or kept for a restore, and waiting fetch requests have been woken.
+//! deleted or soft-deleted, and waiting fetch requests have been woken.
 
 pub use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
 
@@ -75,8 +75,8 @@ async fn delete(requested: Vec<DeleteTopicState>, call: &Call) -> Vec<DeletableT
         })
     };
     let mut decided = propose(true).await;
-    // A full disk could not keep the topics, and may still have room for the shorter records of a final deletion.
-    // That would also delete uploaded records, which use no room on it.
+    // A full disk could not store the soft deletion of the topics, and may still have space for the shorter records of
+    // a final deletion. That would also delete uploaded records, which use no space on it.
     let is_uploaded = |named: &TopicRef| {
         let topic = named.name.as_ref().map_or_else(|| image.topic_by_id(named.id), |name| image.topic(name));
         topic.is_some_and(|topic| image.has_uploaded_records(topic))

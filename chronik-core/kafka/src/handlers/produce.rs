@@ -450,7 +450,7 @@ fn try_append(
         tracing::error!(
             topic = partition.topic(),
             partition = partition.index(),
-            "the disk is full: records are refused until there is room; make some, shorten a topic's retention, or delete one"
+            "the disk is full: records are refused until there is space; free some, shorten a topic's retention, or delete one"
         );
     }
     match appended {

@@ -54,7 +54,7 @@ impl Broker {
         all.iter().enumerate().map(describe).collect()
     }
 
-    /// The room on a node's only disk is a problem of the node, so it is left out here.
+    /// The free space on a node's only disk is a problem of the node, so it is left out here.
     pub(crate) fn disk_facts(&self) -> Vec<DiskFacts> {
         let mut all = self.disks.report();
         if let [only] = &mut all[..] {

@@ -24,7 +24,7 @@ pub(super) async fn promote(call: Call, PromoteLogs { logs, dry_run }: PromoteLo
             && disks.are_several()
             && let Err(why) = disks.promote(asked.log(), Offset(asked.offset)).await
         {
-            tracing::warn!("a spare log was not promoted, so the election does not see it: {why}");
+            tracing::warn!("a stale copy was not promoted, so the election does not see it: {why}");
         }
     }
     if !dry_run {
@@ -55,11 +55,11 @@ pub(super) async fn before_loss(broker: &Broker, path: &str, is_replaced: bool) 
                 answering.insert(*node);
             } else if !dry_run && answering.contains(node) {
                 return Err(format!(
-                    "node {node} has not finished promoting its spare logs. Nothing was given up: repeat the command. If that \
+                    "node {node} has not finished promoting its stale copies. Nothing was given up: repeat the command. If that \
                      does not help, repair the data directory of node {node}, or stop that node"
                 ));
             } else if !dry_run {
-                tracing::warn!(%node, "a node has not promoted its spare logs: the election may not see them");
+                tracing::warn!(%node, "a node has not promoted its stale copies: the election may not see them");
             }
             for known in answer.unwrap_or_default() {
                 let start = starts.entry(known.log()).or_default();

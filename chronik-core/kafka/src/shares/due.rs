@@ -20,7 +20,7 @@ pub(super) struct Due {
     /// The set from which `logs` was copied. A changed set has another address.
     of: Weak<BTreeSet<LogId>>,
     logs: Vec<LogId>,
-    /// Places in `logs`. These are also the keys of the watch.
+    /// Indexes in `logs`. These are also the keys of the watch.
     places: BTreeSet<usize>,
     pub watch: Arc<Watch>,
     /// With what and when all partitions were last read.
@@ -39,7 +39,7 @@ impl Due {
         })
     }
 
-    /// The partitions to read with their places, beginning at `first`.
+    /// The partitions to read with their indexes, beginning at `first`.
     pub fn select(
         &mut self,
         view: View,

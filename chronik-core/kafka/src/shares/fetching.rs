@@ -206,7 +206,7 @@ async fn read(
         lost = records.skip_deleted(status.log_start.0);
         records.advance(now, waits);
         records.note_end(status.high_watermark.0, now);
-        // Whatever room the fetch and the node have. A closed replica reports no change.
+        // Whatever budget the fetch and the node have. A closed replica reports no change.
         if records.next(readable.0, 1, &wanted.config.limits).is_none() && !replica.is_closed() {
             due.set_idle(place);
             return None;

@@ -77,7 +77,7 @@ fn forget_ended_letters(all: &mut BTreeMap<(String, TopicId, LetterLoss), Letter
 }
 
 impl Losses {
-    /// Notes the offsets of a share partition that have no complete letters.
+    /// Records the offsets of a share partition that have no complete letters.
     pub fn note_letters(&self, image: &Image, key: &ShareKey, lost: &[(i64, LetterLoss)], now: Monotonic) {
         let (group, log) = (&key.group, key.log);
         let Some(topic) = image.topic_by_id(log.topic) else { return };

@@ -118,7 +118,8 @@ impl Session {
         lock(&self.content).due = Some(due);
     }
 
-    /// This partition was the first of a fetch that had records. The next fetch reads it last, so each one gets its turn.
+    /// This partition was the first of a fetch that had records. The next fetch reads it last, so each partition is
+    /// first at some time.
     pub(super) fn end_turn(&self, log: LogId) {
         lock(&self.content).first = Some(LogId { partition: log.partition.saturating_add(1), ..log });
     }

@@ -27,7 +27,7 @@ use tokio::sync::{Notify, oneshot};
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often the node looks for logs that have lost records. Their partitions may have no leader meanwhile.
 const LOSSES_EVERY: Duration = Duration::from_millis(500);
-/// The pause after spare logs were offered. Their elections wait only for `cluster.log_comparison_timeout_ms`.
+/// The pause after stale copies were offered. Their elections wait only for `cluster.log_comparison_timeout_ms`.
 const PROMOTE_AFTER: Duration = Duration::from_millis(100);
 /// A receive buffer is freed when it was unused for between one and two of these intervals.
 const REVIEW_BUFFERS_EVERY: Duration = Duration::from_secs(2);
@@ -55,7 +55,7 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         }),
         restarting(broker, "logs of deleted topics", |it| kept::run(it.partitions.clone())),
         restarting(broker, "removed records", |it| removed::run(it.partitions.clone())),
-        restarting(broker, "remains", |it| {
+        restarting(broker, "quarantined logs", |it| {
             chronik_replicas::partitions::remains::run(
                 it.partitions.clone(),
                 it.config.storage.segment.free_bytes_min.as_u64(),
@@ -101,7 +101,7 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
     if let Some(balancing) = &broker.balancing {
         balancing.source.get_or_init(|| Arc::<Broker>::downgrade(broker));
         let measuring = balancing.clone();
-        tasks.push(broker.runtime.spawn_restarting("room on the nodes", move || measuring.clone().measure_rooms()));
+        tasks.push(broker.runtime.spawn_restarting("free space on the nodes", move || measuring.clone().measure_rooms()));
         let planning = balancing.clone();
         tasks.push(broker.runtime.spawn_restarting("balancing", move || planning.clone().run()));
     }
@@ -202,7 +202,7 @@ async fn keep_sending(heartbeats: HeartbeatTask) -> RegistrationError {
     }
 }
 
-/// The room for records according to the configuration, and a description for when there is none.
+/// The space for records according to the configuration, and a description for when there is none.
 fn room(config: &Config) -> (Room, String) {
     let place = config.node.data_dir.display();
     match &config.storage.engine {

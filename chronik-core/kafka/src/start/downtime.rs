@@ -30,7 +30,7 @@ struct Hold {
 /// Without `has_data`, there is nothing that a wrong date could delete.
 pub(super) async fn resume(table: &PartitionTable, config: &Config, has_data: bool) -> io::Result<()> {
     let note: Option<Note> = table.engines().read_note(EXPIRY).await?;
-    // A damaged note may have had any time.
+    // A damaged state file may have had any time.
     let note = note.or_else(|| table.engines().is_note_damaged(EXPIRY).then(Note::default));
     if let Some(Note { time_ms, holds }) = note.filter(|_| has_data) {
         let holds = holds.iter().map(|hold| (Duration::from_millis(hold.left_ms), Timestamp(hold.time_ms)));
@@ -40,12 +40,12 @@ pub(super) async fn resume(table: &PartitionTable, config: &Config, has_data: bo
     Ok(())
 }
 
-/// Runs forever. An outdated note only makes the next process wait.
+/// Runs forever. An outdated state file only makes the next process wait.
 pub(super) async fn store(table: Arc<PartitionTable>) {
     let (runtime, engines) = (table.runtime(), table.engines());
     let (mut due_at, mut holds_before) = (runtime.monotonic(), 0);
     loop {
-        // A voter that has got others only replaces a damaged note.
+        // A voter that has got others only replaces a damaged state file.
         let damaged = || engines.is_note_damaged(EXPIRY).then(|| Stored { time: Timestamp(0), holds: Vec::new() });
         if let Some(Stored { time, holds }) = runtime.expiry_to_store().or_else(damaged)
             && (due_at <= runtime.monotonic() || holds.len() != holds_before)

@@ -11,7 +11,8 @@ pub async fn skip_numbers(metadata: &MetadataLog, table: &PartitionTable) -> Res
     // An operator accepts an older data directory by moving the list of disks away.
     let is_suspected = table.engines().disk_state().is_some_and(|state| state.doubts_metadata);
     skip(metadata, table, is_suspected).await?;
-    // Kept logs get a mark, which also protects them at later starts. After a failure, the next start repeats all this.
+    // The logs that stay are marked as newer, which also protects them at later starts. After a failure, the next start
+    // repeats all this.
     if is_suspected && table.settle_unnamed().await {
         table.engines().trust_metadata();
         let _is_repeated = table.engines().record_disks(None).await;

@@ -1,6 +1,7 @@
-//! The operations that list, restore and erase what is kept for undo ([`chronik_core::metadata::undo`]).
+//! The operations that list, restore and erase soft-deleted data ([`chronik_core::metadata::undo`]).
 //!
-//! [`task`] erases what has expired or uses room that is needed. [`retention`] stores the retention of this node's file.
+//! [`task`] erases what has expired or uses space that is needed. [`retention`] stores the retention of this node's
+//! file.
 
 pub mod retention;
 pub mod task;
@@ -22,7 +23,8 @@ use chronik_wire::operations::reports::{Kept, Text};
 use chronik_wire::operations::{ListKept, Undo};
 use std::convert::Infallible;
 
-/// Whether this is a deleted topic of a single broker that has no logs. The metadata keeps it until there is room to erase it.
+/// Whether this is a deleted topic of a single broker that has no logs. The metadata keeps it until there is space to
+/// erase it.
 fn is_gone(broker: &Broker, kept: &Restorable<'_>) -> bool {
     let mut logs = (0..).zip(&kept.topic.partitions).map(|(partition, _)| LogId { topic: kept.topic.id, partition });
     kept.is_topic() && logs.all(|log| broker.partitions.kept.is_missing(log))

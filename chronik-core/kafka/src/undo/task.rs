@@ -1,4 +1,4 @@
-//! Erases what is kept for undo when its time has passed or a disk needs the room, and lets the controller hide records.
+//! Erases soft-deleted data when its time has passed or a disk needs the space, and lets the controller hide records.
 //!
 //! Only the controller erases, and it does so on all nodes. So a topic that is listed has all its logs.
 
@@ -21,16 +21,17 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The pause between two checks. It is shorter if records at [`FILL_BYTES_PER_SECOND`] would use up the room before.
+/// The pause between two checks. It is shorter if records at [`FILL_BYTES_PER_SECOND`] would use up the space before.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const FILL_BYTES_PER_SECOND: f64 = (1 << 30) as f64;
 /// Partitions whose records one request hides. A longer command would not fit into a string of the protocol.
 const HIDDEN_PER_REQUEST_MAX: usize = 500;
 const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(30);
-/// One check waits this long for reads of the object store that fail, and trims for this long once it has freed room.
+/// One check waits this long for reads of the object store that fail, and trims for this long once it has freed space.
 const TRIMS_MAX: Duration = Duration::from_secs(5);
-/// Kept data waits this long for tests of spares and remains, which may read for hours. Writes may be refused meanwhile.
+/// Soft-deleted data waits this long for redundancy checks of stale copies and quarantined logs, which may read for
+/// hours. Writes may be refused meanwhile.
 const TESTS_MAX: Duration = Duration::from_secs(30);
 
 /// Runs forever, on every node.
@@ -44,7 +45,8 @@ pub async fn run(broker: Arc<Broker>) {
         let mut pause = PAUSE_MAX;
         if has_kept {
             let refused = refusing_engines(&broker, &image);
-            // Refusals from before anything was kept may be old. If the lack of room lasts, clients repeat their requests.
+            // Refusals from before anything was soft-deleted may be old. If the lack of space lasts, clients repeat
+            // their requests.
             pause = make_room(&broker, &image, if had_kept { refused } else { BTreeSet::new() }, &mut freeing).await;
             erase_expired(&broker, &image).await;
             erase_missing(&broker, &image).await;
@@ -77,7 +79,7 @@ async fn send(broker: &Broker, commands: Vec<(String, Command)>) -> bool {
         let mut decided = propose().await;
         if broker.cluster.is_none() && matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) {
             delete_first(broker, commands.clone()).await;
-            // At once, before producers have used the room.
+            // At once, before producers have used the space.
             decided = propose().await;
         }
         decided.map(drop).map_err(|why| why.to_string())
@@ -88,15 +90,15 @@ async fn send(broker: &Broker, commands: Vec<(String, Command)>) -> bool {
     if let Err(why) = &sent {
         tracing::warn!(
             why,
-            "retention, a transaction in a deleted topic, or erasing kept data waits for the controller; retrying"
+            "retention, a transaction in a deleted topic, or erasing soft-deleted data waits for the controller; retrying"
         );
         broker.runtime.sleep(PAUSE_MAX).await;
     }
     sent.is_ok()
 }
 
-/// Deletes what these commands would erase or hide. If the metadata of a single broker has no room either, this must come
-/// before the commands.
+/// Deletes what these commands would erase or hide. If the metadata of a single broker has no space either, this must
+/// come before the commands.
 async fn delete_first(broker: &Broker, commands: Vec<(String, Command)>) {
     let table = &broker.partitions;
     let mut trims = Vec::new();
@@ -144,10 +146,11 @@ fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<Place> {
     refusing.filter_map(|partition| place(partition.id())).collect()
 }
 
-/// Erases the oldest kept data of each storage engine that lacks room. Returns the time until the next check.
+/// Erases the oldest soft-deleted data of each storage engine that lacks space. Returns the time until the next check.
 ///
-/// Covered spares and remains go first, and others stay. `freeing` has the places in which such ones are being tested, and since when.
-/// Topics with records in the object store are not erased. If they are deleted, the local copies of these records go first.
+/// Stale copies and quarantined logs are deleted first if they are redundant, and stay otherwise. `freeing` has the
+/// locations in which they are being checked, and since when. Topics with records in the object store are not erased.
+/// If they are deleted, the local copies of these records go first.
 async fn make_room(
     broker: &Broker,
     image: &Image,
@@ -190,7 +193,7 @@ async fn make_room(
             erased.push(oldest);
         }
     }
-    if erase(broker, &erased, "this node needs the room").await || has_trimmed {
+    if erase(broker, &erased, "this node needs the space").await || has_trimmed {
         // Engines may free the space a little later. Refusals until then are no reason to erase more.
         broker.runtime.sleep(PAUSE_MAX / 2 + broker.disks.measuring_time()).await;
         refusing_engines(broker, image);
@@ -198,7 +201,7 @@ async fn make_room(
     pause.max(PAUSE_MIN)
 }
 
-/// Removes the uploaded records from the logs of deleted topics. Returns whether that has freed room.
+/// Removes the uploaded records from the logs of deleted topics. Returns whether that has freed space.
 async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) -> bool {
     let (began, mut in_vain, mut has_trimmed) = (broker.runtime.monotonic(), Duration::ZERO, false);
     for topic in kept.iter().filter(|kept| kept.is_topic()).map(|kept| kept.topic) {
@@ -252,7 +255,7 @@ async fn erase_expired(broker: &Broker, image: &Image) {
             let (topic, others) = (names.first(), names.len().saturating_sub(1));
             tracing::info!(topic, others, "deleted topics or removed records were erased: chronik.undo.ms has passed");
         }
-        Err(why) => tracing::warn!(%why, "kept data whose time has passed cannot be erased now; retrying"),
+        Err(why) => tracing::warn!(%why, "expired soft-deleted data cannot be erased now; retrying"),
     }
 }
 

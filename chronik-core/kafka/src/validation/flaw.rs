@@ -66,7 +66,8 @@ pub enum Flaw {
 }
 
 impl Flaw {
-    /// Notes if the header may be that of another record. Such a record stays invalid, because deserializers prefer the header.
+    /// Records whether the header may be that of another record. Such a record stays invalid, because deserializers
+    /// prefer the header.
     #[cold]
     pub(super) fn in_record(self, record: &Record<'_>, part: Part) -> Self {
         let header = record.headers().filter(|header| header.key == part.header()).last();

@@ -91,13 +91,13 @@ impl Copies<'_> {
         Ok(copy)
     }
 
-    /// Whether the log may be a copy that a crash has left before it was marked as one.
+    /// Whether the log may be a copy that a crash has left before its copy role was stored.
     pub(super) fn may_be_new_copy(self, log: &Found) -> bool {
         let Self { engines, id } = self;
         is_blank(log) && lock(&engines.absent.doubtful).contains(&id)
     }
 
-    /// Marks a log that this process has created, if that has failed in the first attempt.
+    /// Stores the copy role of a log that this process has created, if that has failed in the first attempt.
     pub(super) async fn complete_replacement(self, log: &mut Found) -> Result<(), LogError> {
         let Self { engines, id } = self;
         let Some((_, image)) = engines.metadata() else { return Ok(()) };
@@ -120,7 +120,7 @@ impl Copies<'_> {
         tracing::warn!(
             log = %id,
             engine = %place,
-            "the copy has missed a compaction, so it could return deleted keys and aborted records: it was set aside, and an empty \
+            "the copy has missed a compaction, so it could return deleted keys and aborted records: it was quarantined, and an empty \
              log is served"
         );
         engines.open_marked(place, id, options, Unsynced::BeforeOpening).await
@@ -131,7 +131,7 @@ impl Copies<'_> {
         let Self { engines, id } = self;
         let (engine, place) = (&log.named.engine, &log.named.place);
         match self.keep_spare(place).await {
-            Ok(()) => tracing::warn!(log = %id, engine, "a log was set aside, because another one has replaced it"),
+            Ok(()) => tracing::warn!(log = %id, engine, "a log was quarantined, because another one has replaced it"),
             Err(LogError::Engine(EngineError::CannotSetAside)) => {
                 tracing::warn!(log = %id, engine, "a log is not used, because another one has replaced it");
             }
@@ -143,7 +143,7 @@ impl Copies<'_> {
 }
 
 impl Engines {
-    /// Notes an engine that has files, and cannot be used or is not configured.
+    /// Records an engine that has files, and cannot be used or is not configured.
     pub fn set_absent(&self, name: &str) {
         lock(&self.absent.engines).insert(name.to_owned());
     }
@@ -158,8 +158,9 @@ impl Engines {
         [STORAGE, MOVE].iter().any(|name| own.contains_key(*name)) && !is_volatile
     }
 
-    /// Whether the topic may have moved to its engine while this node was down, so that its log in the former engine has no mark.
-    /// Topics of a release in which they did not choose have no engine of their own, and no topic moves to a volatile one.
+    /// Whether the topic may have moved to its engine while this node was down, so that its log in the former engine
+    /// has no copy role. Topics of a release in which they did not choose have no engine of their own, and no topic
+    /// moves to a volatile one.
     pub(super) fn may_have_moved(&self, id: LogId) -> bool {
         let Some((_, image)) = self.metadata() else { return false };
         image.topic_by_id(id.topic).is_some_and(|topic| {
@@ -172,7 +173,7 @@ impl Engines {
         self.metadata().is_none_or(|(_, image)| image.topic(chronik_core::names::TRANSACTION_STATE).is_some())
     }
 
-    /// Notes the replicas that this node had before its start. Call it before their logs are opened.
+    /// Records the replicas that this node had before its start. Call it before their logs are opened.
     pub fn expect_replicas(&self, node: NodeId, image: &Image) {
         self.expect_created(node, image);
         self.expect_lost_ends(node, image);

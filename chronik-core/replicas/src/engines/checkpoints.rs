@@ -27,7 +27,7 @@ pub const WHOLE_BYTES_MAX: usize = 128 << 10;
 /// All parts are written again when their log is this many times as large as the checkpoint.
 const GROWTH_MAX: u64 = 3;
 const SEGMENT_BYTES: u64 = 64 << 20;
-/// On a full disk, a write waits for room. The deletion that would make room must not wait for it.
+/// On a full disk, a write waits for space. The deletion that would free space must not wait for it.
 const WAIT_MAX: Duration = Duration::from_secs(20);
 
 type Values = Vec<(String, Option<Bytes>)>;
@@ -95,7 +95,7 @@ impl Saved<'_> {
                 let _is_repeated_by_the_next_one = Pending::start(|done| log.truncate_prefix(start, done)).await;
                 Ok(())
             }
-            // A value may use the last room of a disk, or may be on another disk.
+            // A value may use the last space of a disk, or may be on another disk.
             Err(why) => {
                 self.put(bytes, None, others).await.map_err(|_| why)?;
                 let _is_deleted_with_the_replica = engines.delete_checkpoint_log(id).await;
@@ -197,7 +197,7 @@ impl Engines {
     ) -> Result<(Arc<dyn Wal>, Head, Offset), WalError> {
         lock(&replica.parts_cut).take_if(|cut| cut.now_or_never().is_some());
         if lock(&replica.parts_cut).is_some() {
-            // More parts would queue behind the write that waits for room.
+            // More parts would queue behind the write that waits for space.
             return Err(WalError::Full);
         }
         let mut log = self.checkpoint_log(id, OpenMode::CreateIfMissing).await?;
@@ -224,7 +224,7 @@ impl Engines {
             log.segmented().into_iter().for_each(|log| log.roll());
         }
         if let Err(why) = self.in_time(append_runs(&*log, update.runs)).await.unwrap_or(Err(WalError::Full)) {
-            // Unused parts would take the last room of a full disk.
+            // Unused parts would take the last space of a full disk.
             let _is_freed_by_a_later_one = self.cut_parts(replica, &*log, end).await;
             return Err(of_checkpoint_log(why));
         }
@@ -239,7 +239,7 @@ impl Engines {
         }
     }
 
-    /// Truncates a checkpoint log. The engine does that after the earlier writes, which may wait for room.
+    /// Truncates a checkpoint log. The engine does that after the earlier writes, which may wait for space.
     async fn cut_parts(&self, replica: &Replica, log: &dyn Wal, from: Offset) -> Result<(), WalError> {
         let mut cut = Pending::start(|done| log.truncate_suffix(from, done));
         self.in_time(&mut cut).await.unwrap_or_else(|| {

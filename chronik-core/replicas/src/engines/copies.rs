@@ -1,4 +1,5 @@
-//! The logs that one replica has on this node: the serving one and its spares. [`chronik_core::copies`] decides about them.
+//! The logs that one replica has on this node: the serving one and its stale copies. [`chronik_core::copies`] decides
+//! about them.
 
 use super::logs::{Found, Replica, Unsynced, unmarked};
 use super::mark::is_incomplete;
@@ -24,8 +25,8 @@ const SEGMENT_BYTES: u64 = 1 << 30;
 #[derive(Clone, Debug, Default)]
 pub struct Listing {
     pub copies: Vec<Copy>,
-    /// The places that may have a log and could not be examined, each with the reason. A disk that is offline may have a
-    /// former log, too. It is only named here if the list names it for the replica.
+    /// The locations that may have a log and could not be examined, each with the reason. A disk that is offline may
+    /// have a former log, too. It is only named here if the list names it for the replica.
     pub unexamined: Vec<(Place, String)>,
 }
 
@@ -45,12 +46,12 @@ impl<'a> Copies<'a> {
         lock(&self.engines.replicas).get(&self.id).cloned()
     }
 
-    /// The places in which the replica is looked for when it is opened.
+    /// The locations in which the replica is looked for when it is opened.
     pub fn listed(self) -> Vec<Place> {
         self.known().map(|replica| Vec::from_iter(lock(&replica.kept_by).iter().cloned())).unwrap_or_default()
     }
 
-    /// The places of its former logs.
+    /// The locations of its former logs.
     pub fn former(self) -> Vec<Place> {
         self.engines
             .disk_state()
@@ -63,7 +64,7 @@ impl<'a> Copies<'a> {
         self.engines.paired_log(self.id).filter(|log| !log.is_retired()).map(|log| log.serving())
     }
 
-    /// Describes the serving log and the spares. It changes no record and no mark.
+    /// Describes the serving log and the stale copies. It changes no record and no copy role.
     pub async fn list(self) -> Listing {
         let replica = self.engines.replica(self.id);
         let _turn = replica.turn.lock().await;
@@ -136,7 +137,7 @@ impl<'a> Copies<'a> {
         self.engines.open_marked(place, self.id, options, Unsynced::Later).await
     }
 
-    /// Opens a spare for reading. Its calls fail once it is deleted, set aside or promoted. Do not close it.
+    /// Opens a stale copy for reading. Its calls fail once it is deleted, quarantined or promoted. Do not close it.
     pub async fn open_spare(self, place: &Place) -> Result<Arc<dyn Wal>, LogError> {
         let replica = self.engines.replica(self.id);
         let _turn = replica.turn.lock().await;
@@ -152,7 +153,8 @@ impl<'a> Copies<'a> {
     }
 }
 
-/// The place of the log that would serve a replica which is not open. `listed` is the number of its listed places.
+/// The location of the log that would serve a replica which is not open. `listed` is the number of its listed
+/// locations.
 fn chosen(listing: &Listing, listed: usize) -> Option<Place> {
     let logs = Vec::from_iter(listing.copies.iter().filter(|copy| copy.is_listed));
     if let ([only], 1) = (&logs[..], listed)

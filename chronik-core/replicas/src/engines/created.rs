@@ -34,7 +34,7 @@ pub(super) struct Created {
     is_unknown: AtomicBool,
 }
 
-/// The replicas of a node, also those of deleted topics that are kept.
+/// The replicas of a node, also those of soft-deleted topics.
 pub(super) fn replicas_of(node: NodeId, image: &Image) -> impl Iterator<Item = (LogId, &Topic, &Partition)> {
     image.topics().chain(image.kept_topics()).flat_map(move |topic| {
         let own = (0..).zip(&topic.partitions).filter(move |(_, state)| state.replicas.contains(&node));
@@ -49,7 +49,7 @@ impl Engines {
         self.read_lost_ends().await?;
         let marked: Option<Vec<String>> = self.read_note(MARKED_LOGS).await?;
         let created: Option<Stored> = self.read_note(CREATED_LOGS).await?;
-        // Logs are recorded as created before they are recorded as marked.
+        // Logs are recorded as created before they are recorded as having an identity.
         if created.is_none() && marked.is_some() && !self.is_note_damaged(CREATED_LOGS) {
             self.report_damaged_note(CREATED_LOGS);
         }

@@ -27,12 +27,12 @@ use std::time::Duration;
 pub(super) struct Replica {
     /// Held while a log is opened or deleted, and during a handover.
     pub(super) turn: tokio::sync::Mutex<()>,
-    /// The engines, or their places on disks, that may have a log.
+    /// The engines, or their locations on disks, that may have a log.
     pub(super) kept_by: Mutex<BTreeSet<Place>>,
     open: Mutex<Option<Arc<PairedLog>>>,
-    /// The place and the state of a log that was retired, while the attempts to open the replica again fail.
+    /// The location and the state of a log that was retired, while the attempts to open the replica again fail.
     retired: Mutex<Option<(Place, LogState)>>,
-    /// The mark of the log that was last opened or refused.
+    /// The identity of the log that was last opened or refused.
     pub(super) mark: Mutex<Option<LogMark>>,
     /// The replica was removed, and had other logs than the one that served.
     pub(super) has_spares: AtomicBool,
@@ -42,7 +42,7 @@ pub(super) struct Replica {
     pub(super) parts_cut: Mutex<Option<Pending<Result<(), WalError>>>>,
 }
 
-/// An opened log with its marks.
+/// An opened log with its copy role and identity.
 pub(super) struct Found {
     pub named: NamedLog,
     pub mark: Mark,
@@ -76,12 +76,12 @@ pub(super) fn unmarked(id: LogId, source: WalError) -> LogError {
     LogError::Engine(match source {
         WalError::Full => EngineError::Full,
         WalError::Corrupt { offset } => EngineError::Corrupt { log: id, offset, what: source.to_string() },
-        _ => EngineError::Io { doing: format!("reading or writing the mark of log {id}"), source: Cause::new(source) },
+        _ => EngineError::Io { doing: format!("reading or writing the identity or copy role of log {id}"), source: Cause::new(source) },
     })
 }
 
 impl Copies<'_> {
-    /// Turns the logs of a replica that cannot be used into remains. `engine` is that of its topic.
+    /// Quarantines the logs of a replica that cannot be used. `engine` is that of its topic.
     pub async fn set_all_aside(self, engine: &str, reason: Reason) -> Result<(), LogError> {
         let replica = self.engines.replica(self.id);
         let _turn = replica.turn.lock().await;
@@ -133,7 +133,7 @@ impl Engines {
         lock(&lock(&self.replicas).get(&id)?.open).clone()
     }
 
-    /// The place and the state of the log that serves a replica, or that has last served it and is not open again.
+    /// The location and the state of the log that serves a replica, or that has last served it and is not open again.
     pub(crate) fn last_state(&self, id: LogId) -> Option<(Place, LogState)> {
         let open = self.paired_log(id).map(|log| log.serving()).map(|named| (named.place, named.log.state()));
         open.or_else(|| lock(&lock(&self.replicas).get(&id)?.retired).clone())
@@ -167,7 +167,7 @@ impl Engines {
             _ if options.mode == OpenMode::Existing => None,
             Err(LogError::Removed) => Some(Removal::Delete),
             Err(LogError::Stray { engine, why, is_new: true }) => {
-                tracing::warn!(log = %id, engine, "a log is set aside, because a new replica needs its name: {why}");
+                tracing::warn!(log = %id, engine, "a log is quarantined, because a new replica needs its name: {why}");
                 Some(Removal::SetAside(Reason::Uncovered))
             }
             _ => None,
@@ -344,7 +344,8 @@ impl Engines {
         removed
     }
 
-    /// Moves the logs of a damaged replica aside, where an operator can inspect them. Its leader must have all committed records.
+    /// Quarantines the logs of a damaged replica, so that an operator can inspect them. Its leader must have all
+    /// committed records.
     pub async fn set_aside(&self, name: &str, id: LogId) -> Result<(), LogError> {
         Copies::of(self, id).set_all_aside(name, Reason::Replaced).await
     }
@@ -396,8 +397,8 @@ impl Engines {
         Ok(())
     }
 
-    /// Lets the second log serve, after [`PairedLog::converge`]. [`super::mark`] lists the steps.
-    /// `limit` bounds each wait for a mark of the new log.
+    /// Lets the future log serve, after [`PairedLog::converge`]. [`super::mark`] lists the steps. `limit` bounds each
+    /// wait until the new log has stored a copy role.
     pub async fn hand_over(
         &self,
         id: LogId,
@@ -421,7 +422,7 @@ impl Engines {
         if let Err(why) = marked {
             match mark::put(Mark::Serves(number + 2), &*former).await {
                 Ok(()) => pairing.give_up_handover(why.clone()),
-                // The marks decide when the log is opened again.
+                // The copy roles decide when the log is opened again.
                 Err(failure) => log.retire(WalError::Failed(Cause::new(failure))),
             }
             return Err(why);

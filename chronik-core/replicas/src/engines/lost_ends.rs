@@ -1,9 +1,11 @@
 //! The only copies whose damaged ends are being given up.
 //!
-//! That takes two steps: the log is truncated, and then gets the batches of [`chronik_core::repair::giving_up::lost_end`]. The note
-//! [`LOST_ENDS`] lets the next start complete the second step. It never permits a truncation.
+//! That takes two steps: the log is truncated, and then gets the batches of
+//! [`chronik_core::repair::giving_up::lost_end`]. The state file [`LOST_ENDS`] lets the next start complete the second
+//! step. It never permits a truncation.
 //!
-//! The note is a list with `LOG` for each log, and after its truncation also `LOG@END`, which release 0.3.0 ignores.
+//! The state file is a list with `LOG` for each log, and after its truncation also `LOG@END`, which release 0.3.0
+//! ignores.
 
 use super::Engines;
 use super::created::replicas_of;
@@ -19,7 +21,7 @@ use std::sync::Mutex;
 /// How far the end of a log was given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LostEnd {
-    /// The note is damaged, and may have named this log.
+    /// The state file is damaged, and may have named this log.
     Unknown,
     Ordered,
     /// The log was truncated at this offset.
@@ -29,7 +31,7 @@ pub(crate) enum LostEnd {
 #[derive(Default)]
 pub(super) struct LostEnds {
     logs: Mutex<BTreeMap<String, LostEnd>>,
-    /// The content of the note; `None` after a failed write. Held during a write.
+    /// The content of the state file; `None` after a failed write. Held during a write.
     stored: tokio::sync::Mutex<Option<BTreeSet<String>>>,
 }
 
@@ -76,7 +78,7 @@ impl Engines {
         lock(&self.lost_ends.logs).get(&id.to_string()).copied()
     }
 
-    /// The note is written in the background.
+    /// The state file is written in the background.
     pub(crate) fn forget_lost_end(&self, id: LogId) {
         if lock(&self.lost_ends.logs).remove(&id.to_string()).is_some() {
             self.owner.has_work.notify_one();
@@ -97,7 +99,7 @@ impl Engines {
         written
     }
 
-    /// Writes the note if it is outdated.
+    /// Writes the state file if it is outdated.
     pub(crate) async fn record_lost_ends(&self) -> io::Result<()> {
         if self.notes.is_none() {
             return Ok(());
@@ -106,7 +108,7 @@ impl Engines {
         let mut content = BTreeSet::new();
         for (log, state) in &*lock(&self.lost_ends.logs) {
             match state {
-                // The damaged note stays, so that the next start doubts this log, too.
+                // The damaged state file stays, so that the next start doubts this log, too.
                 LostEnd::Unknown => return Ok(()),
                 LostEnd::Ordered => content.extend([log.clone()]),
                 LostEnd::Truncated(end) => content.extend([log.clone(), format!("{log}@{end}")]),

@@ -22,7 +22,7 @@ pub(super) async fn read(log: &dyn Wal) -> Result<Mark, WalError> {
         None if text == "copy" => Ok(Mark::Copy),
         Some(("serves", Ok(number))) => Ok(Mark::Serves(number)),
         Some(("hands-over", Ok(number))) => Ok(Mark::HandsOver(number)),
-        _ => Err(WalError::Io(Cause::new(format!("the log's value {KEY} is {text:?}, which is not a mark")))),
+        _ => Err(WalError::Io(Cause::new(format!("the log's value {KEY} is {text:?}, which is not a copy role")))),
     }
 }
 

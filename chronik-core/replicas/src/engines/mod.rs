@@ -5,12 +5,12 @@
 //! a single broker is always in a built-in engine, so that the topics are known when a plug-in fails.
 //!
 //! - [`logs`]: opens and deletes the logs of replicas.
-//! - `copies`: the serving log and the spares of one replica. `spares`: deletes, sets aside and promotes them.
-//! - `remains`: the logs that were set aside.
+//! - `copies`: the serving log and the stale copies of one replica. `spares`: deletes, quarantines and promotes them.
+//! - `remains`: the quarantined logs.
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
 //! - [`mark`]: stores which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
-//! - `disks`: the places of the built-in engine on a node with several disks.
+//! - `disks`: the locations of the built-in engine on a node with several disks.
 //! - [`checkpoints`]: the checkpoints of replicas, of any size.
 //! - [`created`]: the logs that this node has had. [`notes`]: small files outside all engines.
 //! - [`lost_ends`]: the only copies whose damaged ends are being given up.
@@ -100,7 +100,7 @@ pub enum LogError {
     #[error("{}", incomplete(Some(.copy), std::slice::from_ref(.absent)))]
     MoveLacksEngine { copy: String, absent: String },
     /// Like [`Self::MoveLacksEngine`], if the copy has missed a compaction, and is never served.
-    #[error("{}. The copy in {copy} has missed a compaction, and is set aside then", incomplete(None, std::slice::from_ref(.absent)))]
+    #[error("{}. The copy in {copy} has missed a compaction, and is then quarantined", incomplete(None, std::slice::from_ref(.absent)))]
     MoveLacksEngineAndCopy { copy: String, absent: String },
     /// The text names the disk and the reason. The disk may return.
     #[error("{0}")]
@@ -157,13 +157,13 @@ pub struct Engines {
     whole_checkpoint_bytes_max: usize,
     /// For the time limit of checkpoints. Set by the table of the replicas.
     pub runtime: std::sync::OnceLock<chronik_runtime::Runtime>,
-    /// The remains that this process has added for [`remains::Reason::Replaced`].
+    /// The logs that this process has quarantined for [`remains::Reason::Replaced`].
     remains_with_tails: Mutex<BTreeSet<(Place, chronik_core::wal::remains::Name)>>,
     owner: owner::Owner,
     absent: absent::Absent,
     created: created::Created,
     lost_ends: lost_ends::LostEnds,
-    /// The notes that were found damaged, and whether each was written since.
+    /// The state files that were found damaged, and whether each was written since.
     damaged_notes: Mutex<BTreeMap<&'static str, bool>>,
     /// `None` without a data directory.
     pub notes: Option<Arc<dyn notes::Notes>>,

@@ -1,7 +1,8 @@
 //! The small files of a data directory, outside all storage engines. Earlier releases ignore those that they do not know.
 //!
-//! A *note* is JSON with a format number, its content, and a checksum of all bytes before the checksum. Release 0.3.0 ignores the
-//! checksum and writes none. A damaged note is named in the status. Its reader assumes the most cautious content, and writes that.
+//! A *state file* is JSON with a format number, its content, and a checksum of all bytes before the checksum. Release
+//! 0.3.0 ignores the checksum and writes none. A damaged state file is named in the status. Its reader assumes the most
+//! cautious content, and writes that.
 
 use super::Engines;
 use chronik_core::crc32c::crc32c;
@@ -14,7 +15,7 @@ use std::io;
 
 /// The logs that the node has had.
 pub const CREATED_LOGS: &str = "created-logs.json";
-/// Those of them that have their marks, and so have at least one file.
+/// Those of them that have stored their identities, and so have at least one file.
 pub const MARKED_LOGS: &str = "marked-logs.json";
 /// The position of the background check.
 pub const SCRUB: &str = "scrub.json";
@@ -28,7 +29,7 @@ pub const LOST_ENDS: &str = "lost-ends.json";
 pub const WATERMARKS: &str = "watermarks.json";
 /// The transactions that were aborted after a loss, until an operator has seen them.
 pub const ABORTED_TRANSACTIONS: &str = "aborted-transactions.json";
-/// All notes. `storage/segment/README.md` describes them, and the [`OTHER_FILES`].
+/// All state files. `storage/segment/README.md` describes them, and the [`OTHER_FILES`].
 pub const NOTES: &[&str] =
     &[CREATED_LOGS, MARKED_LOGS, SCRUB, CLOCK, EXPIRY, LOST_ENDS, WATERMARKS, ABORTED_TRANSACTIONS];
 
@@ -51,7 +52,7 @@ pub const OTHER_FILES: &[&str] =
 const FORMAT: u32 = 1;
 const BEFORE_CHECKSUM: &str = r#","crc32c":"#;
 
-/// The place of the files. The calls may block.
+/// The storage for the state files. The calls may block.
 pub trait Notes: Send + Sync {
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
     /// Atomic, and durable on return.
@@ -64,7 +65,7 @@ struct Note<T> {
     content: T,
 }
 
-/// What a read of a note has found.
+/// What a read of a state file has found.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Content<T> {
     Missing,
@@ -108,12 +109,12 @@ pub(super) fn content<T: DeserializeOwned>(name: &str, read: io::Result<Vec<u8>>
     }
 }
 
-/// Reads a note before the node has started.
+/// Reads a state file before the node has started.
 pub fn read<T: DeserializeOwned>(notes: &dyn Notes, name: &str) -> io::Result<Content<T>> {
     content(name, notes.read(name))
 }
 
-/// Writes a note before the node has started.
+/// Writes a state file before the node has started.
 pub fn write(notes: &dyn Notes, name: &str, content: impl Serialize) -> io::Result<()> {
     notes.write(name, &encode(content)?)
 }
@@ -148,7 +149,7 @@ pub fn forget_created(notes: &dyn Notes) -> io::Result<()> {
 }
 
 impl Engines {
-    /// Returns the default for a note that is missing or damaged. [`Self::is_note_damaged`] tells the two apart.
+    /// Returns the default for a state file that is missing or damaged. [`Self::is_note_damaged`] tells the two apart.
     pub async fn read_note<T: DeserializeOwned + Default>(&self, name: &'static str) -> io::Result<T> {
         let Some((notes, runtime)) = self.notes.clone().zip(self.runtime.get()) else { return Ok(T::default()) };
         let read = runtime.blocking(move || notes.read(name)).await;
@@ -173,7 +174,7 @@ impl Engines {
         lock(&self.damaged_notes).insert(name, false);
     }
 
-    /// Whether the note was found damaged, and has not been written since.
+    /// Whether the state file was found damaged, and has not been written since.
     pub fn is_note_damaged(&self, name: &str) -> bool {
         lock(&self.damaged_notes).get(name) == Some(&false)
     }
@@ -182,7 +183,7 @@ impl Engines {
         lock(&self.damaged_notes).iter().map(|(&name, &is_replaced)| DamagedFile { name, is_replaced }).collect()
     }
 
-    /// Ends the reports of damaged notes that were written again.
+    /// Ends the reports of damaged state files that were written again.
     pub fn forget_replaced_notes(&self) {
         lock(&self.damaged_notes).retain(|_, is_replaced| !*is_replaced);
     }

@@ -1,7 +1,7 @@
-//! Compares logs with the metadata ([`chronik_core::metadata::log_marks`]), and writes their marks.
+//! Compares logs with the metadata ([`chronik_core::metadata::log_marks`]), and writes their identities.
 //!
-//! The log of a replica that a reassignment adds is marked before it is used. All others are marked soon after they were
-//! opened, so that the creation of a partition does not wait for that.
+//! The log of a replica that a reassignment adds gets its identity before it is used. All others get theirs soon after
+//! they were opened, so that the creation of a partition does not wait for that.
 
 use super::logs::{Found, Replica, unmarked};
 use super::strays::Unnamed;
@@ -24,14 +24,14 @@ use tokio::sync::Notify;
 pub(super) struct Owner {
     /// `None` until the metadata contains the registration of this process. Until then it may lag, and no log is judged.
     metadata: Mutex<Option<(NodeId, Arc<Image>)>>,
-    /// Open logs whose marks may be missing or outdated.
+    /// Open logs whose identities may be missing or outdated.
     pub to_mark: Mutex<BTreeSet<LogId>>,
     pub unnamed: Mutex<BTreeMap<LogId, Unnamed>>,
-    /// The topics of the logs that the search has found and deleted: their marks are older than the metadata.
+    /// The topics of the logs that the search has found and deleted: their identities are older than the metadata.
     pub left_topics: Mutex<BTreeSet<chronik_core::ids::TopicId>>,
-    /// The search for unnamed logs has listed all places, and none of them has gone offline since.
+    /// The search for unnamed logs has listed all locations, and none of them has gone offline since.
     pub knows_all_unnamed: AtomicBool,
-    /// Notified when there may be a log to mark or to delete.
+    /// Notified when there may be an identity to write or a log to delete.
     pub has_work: Notify,
 }
 
@@ -66,7 +66,7 @@ impl Engines {
         self.metadata().is_some_and(|(_, image)| image.feature_level(RELEASE) >= level)
     }
 
-    /// Returns when there may be a log to mark or to delete.
+    /// Returns when there may be an identity to write or a log to delete.
     pub async fn has_work(&self) {
         self.owner.has_work.notified().await;
     }
@@ -114,7 +114,7 @@ impl Engines {
         if is_removed { Err(LogError::Removed) } else { Ok(()) }
     }
 
-    /// Notes the mark of the log that serves a replica, and marks the log of a new replica.
+    /// Records the identity of the log that serves a replica, and writes the identity of a new replica's log.
     pub(super) async fn adopt(&self, id: LogId, replica: &Replica, serving: &Found) -> Result<(), LogError> {
         let new = self.metadata().filter(|(node, image)| serving.owner.is_none() && image.is_new_replica(*node, id));
         let mark = new.and_then(|(node, image)| image.log_mark(node, id));
@@ -125,7 +125,7 @@ impl Engines {
         Ok(())
     }
 
-    /// The open log of a replica with the mark that it lacks.
+    /// The open log of a replica with the identity that it lacks.
     fn lacking_mark(&self, id: LogId) -> Option<(Arc<dyn Wal>, LogMark)> {
         let ((node, image), log) = (self.metadata()?, self.paired_log(id).filter(|log| !log.is_retired())?);
         let (wanted, has) = (image.log_mark(node, id)?, lock(&self.replica(id).mark).clone());
@@ -133,7 +133,7 @@ impl Engines {
         (is_own && has.is_none_or(|has| !has.is_as_good_as(&wanted))).then_some((log, wanted))
     }
 
-    /// The open logs that lack their marks: all with records, and then at most `empty_max` others.
+    /// The open logs that lack their identities: all with records, and then at most `empty_max` others.
     pub fn to_mark(&self, empty_max: usize) -> Vec<LogId> {
         if self.metadata().is_none() {
             return Vec::new();
@@ -153,7 +153,7 @@ impl Engines {
         logs
     }
 
-    /// Marks the open log of a replica, if it lacks its mark.
+    /// Writes the identity of a replica's open log, if it lacks it.
     pub async fn mark(&self, id: LogId) -> Result<(), WalError> {
         let Some(replica) = lock(&self.replicas).get(&id).cloned() else { return Ok(()) };
         let _turn = replica.turn.lock().await;

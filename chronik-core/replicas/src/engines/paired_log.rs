@@ -1,7 +1,7 @@
 //! The log of a replica. It passes calls to the log that serves, and can also pass them to a log in a second engine.
 //!
-//! Without a second log, an append, a sync or a read costs one uncontended read lock more. [`replacing`] has the rules for
-//! compactions.
+//! Without a future or shadow log, an append, a sync or a read costs one uncontended read lock more. [`replacing`] has
+//! the rules for compactions.
 
 mod receiving;
 mod replacing;
@@ -71,7 +71,7 @@ struct Changes {
     ended: u64,
     /// The lowest offset from which the suffix was removed since [`PairedLog::take_cut`].
     cut: Option<Offset>,
-    /// The number of second logs so far.
+    /// The number of future or shadow logs so far.
     pairings: u64,
     /// The number of truncations of either end that have begun.
     truncations: u64,
@@ -199,8 +199,9 @@ impl PairedLog {
         logs.serving.log.state()
     }
 
-    /// Passes the collected appends and all further changes to a log that has the state of [`Self::collect`]. Returns `None`
-    /// if it has missed something: the number of `changes` is higher now, there were too many appends, or it lacks a mark.
+    /// Passes the collected appends and all further changes to a log that has the state of [`Self::collect`]. Returns
+    /// `None` if it has missed something: the number of `changes` is higher now, there were too many appends, or the
+    /// copy could not be flagged as incomplete.
     pub fn pair(&self, second: NamedLog, changes: u64, how: (Runtime, bool, Arc<Timings>)) -> Option<Arc<Pairing>> {
         let mut logs = self.logs_mut();
         let Second::Collecting(collected) = &logs.second else { return None };
@@ -240,13 +241,14 @@ impl PairedLog {
         logs.second = Second::None;
     }
 
-    /// Begins a handover during which the logs do not grow, and returns their end. `None` if the second log has missed a call.
+    /// Begins a handover during which the logs do not grow, and returns their end. `None` if the future log has missed
+    /// a call.
     pub(super) fn begin_takeover(&self) -> Option<Offset> {
         let Logs { serving, second: Second::Paired(_, pairing) } = &*self.logs_mut() else { return None };
         pairing.begin_takeover().then(|| serving.log.state().end)
     }
 
-    /// Lets the second log serve. Returns `false` if it has missed a call.
+    /// Lets the future log serve. Returns `false` if it has missed a call.
     pub(super) fn swap(&self) -> bool {
         let Logs { serving, second: Second::Paired(second, pairing) } = &mut *self.logs_mut() else { return false };
         if !pairing.swap() {

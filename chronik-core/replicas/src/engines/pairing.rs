@@ -1,8 +1,9 @@
 //! The calls that go to two logs at once, until both have answered.
 //!
-//! During a move, the caller gets the lesser of the two results, so that both logs hold what it acknowledges. With a shadow,
-//! it gets the result of the serving log at once. If the second log fails or is slow, the pairing *ends* and the callers
-//! continue without it. During a handover they continue only when it is decided which log serves.
+//! During a move, the caller gets the lesser of the two results, so that both logs hold what it acknowledges. With a
+//! shadow, it gets the result of the serving log at once. If the future or shadow log fails or is slow, the pairing
+//! *ends* and the callers continue without it. During a handover they continue only when it is decided which log
+//! serves.
 
 use chronik_core::causes::with_causes;
 use chronik_core::ids::Offset;
@@ -18,7 +19,7 @@ use std::time::Duration;
 pub(super) type Outcome = Result<Offset, WalError>;
 pub(super) type Caller = Box<dyn FnOnce(Outcome) + Send>;
 
-/// Describes an error of a second log. [`WalError::Io`] adds nothing to its cause.
+/// Describes an error of a future or shadow log. [`WalError::Io`] adds nothing to its cause.
 pub fn in_words(error: &WalError) -> String {
     match error {
         WalError::Io(cause) => with_causes(cause.get()),
@@ -60,7 +61,7 @@ struct State {
     next: u64,
     /// The index of the serving log.
     serving: usize,
-    /// Why the second log receives no more calls.
+    /// Why the future or shadow log receives no more calls.
     ended: Option<String>,
     is_handing_over: bool,
     /// The handover is a [`super::disks::takeover`].
@@ -85,7 +86,7 @@ impl State {
 /// The calls of two paired logs.
 pub struct Pairing {
     runtime: Runtime,
-    /// Whether callers wait for the second log.
+    /// Whether callers wait for the future or shadow log.
     waits: bool,
     timings: Arc<Timings>,
     state: Mutex<State>,
@@ -103,7 +104,7 @@ impl Pairing {
         (state.limits, state.written_end, state.durable_end) = (self.waits, serving.written_end, serving.durable_end);
     }
 
-    /// Why the second log receives no more calls.
+    /// Why the future or shadow log receives no more calls.
     pub fn ended(&self) -> Option<String> {
         lock(&self.state).ended.clone()
     }
@@ -113,7 +114,8 @@ impl Pairing {
         lock(&self.state).waiting.values().any(|waiting| waiting.call == Call::Change)
     }
 
-    /// Registers a call. Returns its number, the index of the serving log, and whether the second log gets the call.
+    /// Registers a call. Returns its number, the index of the serving log, and whether the future or shadow log gets
+    /// the call.
     pub(super) fn begin(&self, call: Call, caller: Caller) -> (u64, usize, bool) {
         let began = self.runtime.monotonic();
         let state = &mut *lock(&self.state);
@@ -198,12 +200,12 @@ impl Pairing {
         numbers.into_iter().for_each(|number| self.settle(state, number));
     }
 
-    /// Continues without the second log.
+    /// Continues without the future or shadow log.
     pub fn end(&self, why: String) {
         self.end_with(&mut lock(&self.state), why);
     }
 
-    /// Continues without the second log if it has not answered a call within this time after the serving log.
+    /// Continues without the future or shadow log if it has not answered a call within this time after the serving log.
     pub fn end_if_late(&self, limit: Duration) {
         let now = self.runtime.monotonic();
         let state = &mut *lock(&self.state);
@@ -241,7 +243,7 @@ impl Pairing {
         state.is_takeover && state.is_handing_over
     }
 
-    /// Lets the second log serve. Returns `false` if the pairing has ended.
+    /// Lets the future log serve. Returns `false` if the pairing has ended.
     pub(super) fn swap(&self) -> bool {
         let state = &mut *lock(&self.state);
         if state.ended.is_none() {

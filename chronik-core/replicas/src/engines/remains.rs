@@ -1,4 +1,5 @@
-//! Turns logs into remains, and describes those. [`chronik_core::copies::remains`] decides when they are deleted.
+//! Quarantines logs, and describes the quarantined ones. [`chronik_core::copies::remains`] decides when they are
+//! deleted.
 
 use super::copies::Copies;
 use super::logs::Replica;
@@ -18,7 +19,7 @@ use chronik_runtime::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// One folder of remains.
+/// The folder of one quarantined log.
 #[derive(Clone)]
 pub struct Folder {
     pub place: Place,
@@ -26,7 +27,7 @@ pub struct Folder {
     engine: Arc<dyn WalEngine>,
 }
 
-/// The remains on the online disks, and the places that cannot be listed.
+/// The quarantined logs on the online disks, and the locations that cannot be listed.
 pub(crate) async fn folders(engines: &Engines) -> (Vec<Folder>, Vec<(Place, String)>) {
     let (mut found, mut unexamined) = (Vec::new(), Vec::new());
     for place in engines.names().into_iter().map(Place::of_engine).chain(engines.further_places().0) {
@@ -52,7 +53,7 @@ impl Folder {
         let (mut is_own, mut is_topic_known) = (true, false);
         if let Some((owner, (node, image))) = owner.zip(engines.metadata()) {
             is_own = owner.node == node && !owner.was_newer && image.standing(&owner.mark) == Standing::Known;
-            // A single broker may continue with older metadata, and remains are not marked as newer than that.
+            // A single broker may continue with older metadata, and quarantined logs are not marked as newer than that.
             let is_in_cluster = image.brokers().len() > 1;
             let has_stray = lock(&engines.owner.unnamed).contains_key(&self.name.log);
             let is_removed = image.judge_log(node, self.name.log, Some(&owner), false) == Verdict::Removed;
@@ -78,18 +79,19 @@ impl Folder {
     }
 }
 
-/// Why a log becomes remains.
+/// Why a log is quarantined.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Reason {
     /// Each of its records may have been acknowledged.
     Uncovered,
-    /// It cannot be used, and its leader has all committed records. It may end with others, which need no cover.
+    /// It cannot be used, and its leader has all committed records. It may end with others, which need not be
+    /// redundant.
     Replaced,
 }
 
 impl Copies<'_> {
-    /// Turns the log in this place into remains. A plug-in would replace what it has set aside before, and deletes that with
-    /// the replica. So it refuses an uncovered log, unless the operator has given that up.
+    /// Quarantines the log in this location. A plug-in would replace the log that it has quarantined before, and
+    /// deletes that with the replica. So it refuses a log that is not redundant, unless the operator has given that up.
     pub(super) async fn keep(self, place: &Place, reason: Reason) -> Result<(), LogError> {
         let (engine, id) = (self.engines.engine(place)?, self.id);
         let Some(store) = engine.remains() else {
@@ -103,7 +105,7 @@ impl Copies<'_> {
             }?);
         };
         let name = store.add(id).await?;
-        tracing::warn!(%place, "a log was set aside as {name}. It stays until its records were read elsewhere");
+        tracing::warn!(%place, "a log was quarantined as {name}. It stays until its records were read elsewhere");
         let mut with_tails = lock(&self.engines.remains_with_tails);
         match reason {
             Reason::Replaced => with_tails.insert((place.clone(), name)),
@@ -112,7 +114,8 @@ impl Copies<'_> {
         Ok(())
     }
 
-    /// Lets the open log be a spare once it is set aside. After a failure it is kept like other remains.
+    /// Lets the open log count as a stale copy once it is quarantined. After a failure it is treated like any other
+    /// quarantined log.
     pub async fn mark_stale(self) {
         let Some(log) = self.engines.paired_log(self.id) else { return };
         let end = log.state().end;
@@ -121,7 +124,7 @@ impl Copies<'_> {
         let _stored = Pending::start(|done| log.meta_put(value, done)).await;
     }
 
-    /// Sets the logs of the replica aside, and lets these remains be its log.
+    /// Quarantines the logs of the replica, and makes this quarantined log its log again.
     pub async fn put_back(self, engine: &str, folder: &Folder) -> Result<(), LogError> {
         self.set_all_aside(engine, Reason::Replaced).await?;
         let replica = self.engines.replica(self.id);
@@ -130,8 +133,8 @@ impl Copies<'_> {
         Ok(folder.store()?.put_back(folder.name).await?)
     }
 
-    /// Like [`Self::keep`], for an uncovered spare. One that stays in a plug-in loses its mark, so that the removal of its
-    /// replica leaves it as a stray log.
+    /// Like [`Self::keep`], for a stale copy that is not redundant. One that stays in a plug-in loses its identity, so
+    /// that the removal of its replica leaves it as a stray log.
     pub(super) async fn keep_spare(self, place: &Place) -> Result<(), LogError> {
         let kept = self.keep(place, Reason::Uncovered).await;
         if let Err(LogError::Engine(EngineError::CannotSetAside)) = kept
@@ -145,7 +148,7 @@ impl Copies<'_> {
         kept
     }
 
-    /// Truncates a damaged end of the log in the built-in engine, and keeps its last segment as remains.
+    /// Truncates a damaged end of the log in the built-in engine, and quarantines its last segment.
     pub async fn cut_end(self, offset: Offset) -> Result<bool, EngineError> {
         for place in self.engines.places_in(chronik_core::metadata::engines::BUILT_IN, self.id) {
             let Ok(engine) = self.engines.engine(&place) else { continue };
@@ -170,8 +173,9 @@ impl Copies<'_> {
         has_uploads && image.topic_by_id(self.id.topic).is_some() && !replica.has_followed_trims.load(Ordering::Relaxed)
     }
 
-    /// Removes a log of a replica that the node no longer has. The removal has only relied on the log that served, so any other
-    /// one becomes remains while the topic exists. So does a log that may have missed trims, or whose partition has no leader.
+    /// Removes a log of a replica that the node no longer has. The removal has only relied on the log that served, so
+    /// any other one is quarantined while the topic exists. So is a log that may have missed trims, or whose partition
+    /// has no leader.
     pub(super) async fn remove_left(self, replica: &Replica, place: &Place, has_served: bool) -> Result<(), LogError> {
         let (engines, id) = (self.engines, self.id);
         let image = engines.metadata().map(|(_, image)| image);
@@ -188,7 +192,7 @@ impl Copies<'_> {
                 kept => return kept,
             }
             if let Verdict::Stray(why) = engines.inspect(place, id).await? {
-                tracing::warn!(log = %id, %place, "a spare log of a former replica is kept: {why}");
+                tracing::warn!(log = %id, %place, "a stale copy of a former replica is kept: {why}");
                 return Ok(());
             }
         }

@@ -1,4 +1,5 @@
-//! Changes which logs a replica has. [`chronik_core::copies::choice`] has decided it, and each change holds the replica's turn.
+//! Changes which logs a replica has. [`chronik_core::copies::choice`] has decided it, and each change holds the
+//! replica's permit.
 
 use super::copies::Copies;
 use super::logs::{Replica, unmarked};
@@ -19,17 +20,17 @@ pub enum Relocation {
     Refill,
     /// The records of an only copy are given up. The new log has this epoch or a later one.
     GivenUp(LeaderEpoch),
-    /// A spare takes part in an election. That is undone if another node leads.
+    /// A stale copy takes part in an election. That is undone if another node leads.
     Promotion,
 }
 
 impl Copies<'_> {
-    /// Deletes a spare, unless it has changed its role since it was listed.
+    /// Deletes a stale copy, unless it has changed its role since it was listed.
     pub async fn delete(self, copy: &Copy, _proof: &Covered) -> Result<(), LogError> {
         self.remove(copy, false).await
     }
 
-    /// Like [`Self::delete`], but the spare becomes remains.
+    /// Like [`Self::delete`], but the stale copy is quarantined.
     pub async fn set_aside(self, copy: &Copy) -> Result<(), LogError> {
         self.remove(copy, true).await
     }
@@ -64,7 +65,7 @@ impl Copies<'_> {
         Ok(())
     }
 
-    /// Stops looking for the replica in a place. A log that is on that disk becomes a former one.
+    /// Stops looking for the replica in a location. A log that is on that disk becomes a former one.
     pub async fn unlist(self, place: &Place) -> Result<(), LogError> {
         let replica = self.engines.replica(self.id);
         let _turn = replica.turn.lock().await;
@@ -100,7 +101,7 @@ impl Copies<'_> {
         }
     }
 
-    /// Prepares a spare for its promotion: removes the records that the partition has deleted, and closes it.
+    /// Prepares a stale copy for its promotion: removes the records that the partition has deleted, and closes it.
     pub async fn prepare(self, place: &Place, start: Offset) -> Result<(), LogError> {
         let log = match self.open_spare(place).await {
             Err(LogError::Engine(EngineError::Corrupt { .. } | EngineError::NotFound(_))) => return Ok(()),

@@ -24,7 +24,7 @@ const NOT_YET: &str = "it has not been opened yet";
 /// The state of a log that the metadata does not name.
 #[derive(Clone, Debug)]
 pub(super) enum Unnamed {
-    /// Its mark has not been read, for this reason.
+    /// Its identity has not been read, for this reason.
     Unchecked(String),
     /// It is to be deleted.
     Removed,
@@ -32,7 +32,7 @@ pub(super) enum Unnamed {
 }
 
 impl Engines {
-    /// Notes the logs of all engines that the metadata does not name. Call it once, before logs are created.
+    /// Records the logs of all engines that the metadata does not name. Call it once, before logs are created.
     pub async fn find_unnamed(&self) {
         let Some((node, image)) = self.metadata() else { return };
         self.forget_former_lost_ends(node, &image);
@@ -66,7 +66,7 @@ impl Engines {
         }
         for id in to_delete {
             tracing::warn!(
-                "--delete-log {id} has no effect, except on a log that a plug-in cannot keep aside: there is no such log, or a replica uses it"
+                "--delete-log {id} has no effect, except on a log that a plug-in cannot quarantine: there is no such log, or a replica uses it"
             );
         }
     }
@@ -111,7 +111,8 @@ impl Engines {
         }
     }
 
-    /// Ends the doubt in the metadata of a single broker, unless a place may have newer logs that were not marked as such.
+    /// Ends the doubt in the metadata of a single broker, unless a location may have newer logs that were not marked as
+    /// such.
     pub fn trust_metadata(&self) {
         if self.owner.knows_all_unnamed.load(Ordering::SeqCst) {
             self.disk_state().into_iter().for_each(|mut state| state.trust_metadata());
@@ -134,7 +135,7 @@ impl Engines {
         lock(&self.owner.unnamed).iter().filter_map(reason).collect()
     }
 
-    /// Whether a deletion in the metadata is about another log with this id. Such a log is noted as unnamed.
+    /// Whether a deletion in the metadata is about another log with this id. Such a log is recorded as unnamed.
     pub(super) fn outlives_deletion(&self, id: LogId) -> bool {
         let mark = lock(&self.replica(id).mark).clone();
         let standing = mark.zip(self.metadata()).map(|(mark, (_, image))| image.standing(&mark.mark));
@@ -192,7 +193,7 @@ impl Engines {
             self.forget_created(id);
             Copies::of(self, id).forget_places(true);
             let mut replicas = lock(&self.replicas);
-            // A third reference belongs to a task that waits for its turn.
+            // A third reference belongs to a task that waits for the replica's permit.
             if Arc::strong_count(&replica) == 2 && replicas.get(&id).is_some_and(|known| Arc::ptr_eq(known, &replica)) {
                 replicas.remove(&id);
             }
@@ -205,7 +206,7 @@ impl Engines {
         Ok(())
     }
 
-    /// Opens a log, compares its mark with the metadata, and closes it if it stays.
+    /// Opens a log, compares its identity with the metadata, and closes it if it stays.
     pub(super) async fn inspect(&self, place: &Place, id: LogId) -> Result<Verdict, LogError> {
         let found = match self.open_marked(place, id, OPTIONS, Unsynced::Later).await {
             Err(LogError::Engine(EngineError::NotFound(_))) => return Ok(Verdict::Removed),

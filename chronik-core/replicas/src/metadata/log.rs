@@ -33,7 +33,7 @@ const SEGMENT_BYTES: u64 = 8 << 20;
 /// How the log is opened.
 pub(super) const OPEN_OPTIONS: OpenOptions =
     OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: SEGMENT_BYTES };
-/// Queued proposals. Further callers wait until the queue has room.
+/// Queued proposals. Further callers wait while the queue is full.
 const PROPOSALS_QUEUED_MAX: usize = 256;
 /// The metadata key of the data directory's id.
 const DIRECTORY_ID: &str = "directory.id";

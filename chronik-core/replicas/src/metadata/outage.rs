@@ -21,7 +21,8 @@ pub const HAND_OVER_AFTER: Duration = Duration::from_secs(3);
 /// it cannot change an in-sync set, and as the controller it cannot complete a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unwritable {
-    /// The node reports that as an obstacle. It keeps the partitions that no other node can lead, so that they can be read.
+    /// The node reports that as a demotion reason. It keeps the partitions that no other node can lead, so that they
+    /// can be read.
     Full,
     /// The node sends no heartbeats, so that the controller fences it.
     Failing,

@@ -186,7 +186,7 @@ async fn a_proposal_is_carried_out_after_its_caller_was_dropped() {
     register(&log).await;
     let caller = log.clone();
     let mut images = log.subscribe();
-    // The channel has room, so a single poll sends the proposal. Then the future is dropped.
+    // The channel is not full, so a single poll sends the proposal. Then the future is dropped.
     let mut gone = Box::pin(async move { create(&caller, named("orphan")).await });
     tokio::select! {
         biased;

@@ -13,7 +13,7 @@ const NAMED_MAX: usize = 1_000;
 #[derive(Default)]
 pub struct Aborted {
     all: Mutex<Vec<AbortedTransaction>>,
-    /// The content of the note, once it was read. Held during a change.
+    /// The content of the state file, once it was read. Held during a change.
     stored: tokio::sync::Mutex<Option<Vec<AbortedTransaction>>>,
 }
 
@@ -30,7 +30,7 @@ impl Aborted {
         self.change(engines, add).await;
     }
 
-    /// If the disk refuses the note, the change lasts only until a restart.
+    /// If the disk refuses the state file, the change lasts only until a restart.
     pub async fn change(&self, engines: &Engines, change: impl FnOnce(&mut Vec<AbortedTransaction>)) {
         let mut stored = self.stored.lock().await;
         if stored.is_none() {

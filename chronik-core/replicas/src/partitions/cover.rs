@@ -19,7 +19,7 @@ use chronik_runtime::Runtime;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// The time limit for one read. An engine that hangs must not keep its turn.
+/// The time limit for one read. An engine that hangs must not keep its permit.
 const READ_WITHIN: Duration = Duration::from_secs(30);
 
 /// What one read has returned.
@@ -96,12 +96,12 @@ impl Covers {
     }
 
     /// Reads at the rate of moves, so it may take long, and may be dropped. Damage of the replica is reported for its repair.
-    /// The outer error says why something could not be read. A later test may succeed.
+    /// The outer error says why something could not be read. A later check may succeed.
     pub async fn test(&self, asked: Question<'_>) -> Result<Result<Covered, Uncovered>, String> {
         self.test_from(asked, None).await
     }
 
-    /// Like [`Self::test`]. Without a log, the copy is read from these remains.
+    /// Like [`Self::test`]. Without a log, the copy is read from this quarantined log.
     pub async fn test_from(
         &self,
         asked: Question<'_>,
@@ -146,7 +146,7 @@ impl Covers {
     /// Also returns whether damage is certain, and not only an error of the device.
     async fn read(&self, id: LogId, side: Side, log: Arc<dyn Wal>, from: Offset) -> Result<(Piece, bool), String> {
         let (runtime, engines) = (self.runtime.clone(), self.engines.clone());
-        // A copy must be readable while the disk of the serving log is offline: the refill may wait for its test.
+        // A copy must be readable while the disk of the serving log is offline: the refill may wait for its check.
         let stored = Stored { id, log, runtime, engines, is_background: false, is_spare: side == Side::Copy };
         let failed = |why: WalError| format!("a log cannot be read: {}", with_causes(&why));
         let (mut piece, mut is_corrupt) = (Piece::default(), false);

@@ -3,8 +3,8 @@
 //! | The test | The node |
 //! |---|---|
 //! | is late | counts it as a wait for its storage, and so compares it with its peers |
-//! | finds no room | reports that, and has the obstacle of a full disk |
-//! | fails | reports that, has the obstacle of slow storage, and stops if the errors last |
+//! | finds no space | reports that, and has a full disk as a demotion reason |
+//! | fails | reports that, has slow storage as a demotion reason, and stops if the errors last |
 
 use super::PartitionTable;
 use super::table::waits::Wait;

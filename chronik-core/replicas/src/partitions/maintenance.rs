@@ -152,7 +152,7 @@ struct Known {
 }
 
 impl Known {
-    /// Notes the topic's limits.
+    /// Records the topic's limits.
     fn note_limits(&mut self, partition: &Partition, rules: &Rules) {
         let limits = (rules.retention, rules.deletes, rules.lowered, rules.tiering);
         self.is_outdated |= match self.limits.replace(limits) {
@@ -188,7 +188,7 @@ async fn retain_if_outdated(
         known.is_outdated_as_leader = !partition.stored_status().leads;
     }
     if known.is_outdated || known.is_retention_due {
-        // The next call retries after an error: a full disk may have room in a moment.
+        // The next call retries after an error: a full disk may have space in a moment.
         retain(replica, rules, known, now).await?;
         (known.is_outdated, known.is_retention_due) = (false, false);
     } else if let Some(pointer) = rules.tier.filter(|pointer| known.tier != Some(*pointer)) {

@@ -9,7 +9,7 @@
 //! - `gathering`: one write for the batches of several requests.
 //! - `lists`: the replicas that need attention.
 //! - [`recovery`]: recovers a log.
-//! - `removed`: keeps truncated records aside if they may have been acknowledged.
+//! - `removed`: saves truncated records if they may have been acknowledged.
 //! - `unrecorded_losses`: tells the controller of losses of only copies. `aborted`: the transactions whose outcome was lost.
 //! - `watermarks`: stores the high watermarks of all replicas in one file.
 //! - [`second_logs`]: shadows, and moves to another storage engine or disk.

@@ -90,7 +90,7 @@ pub struct PartitionContext {
     pub totals: Arc<Totals>,
     pub sampling: Arc<Sampling>,
     pub runtime: Runtime,
-    /// Notified when a log has refused records because there is no room.
+    /// Notified when a log has refused records because there is no free space.
     pub no_room: Arc<Notify>,
     /// Observes the replicas, in the simulator.
     pub observer: Option<Arc<dyn Observer>>,
@@ -151,7 +151,7 @@ pub struct Partition {
     uploaded_gap: Mutex<Option<tier::UploadedGap>>,
     trims: OnceLock<Arc<tier::Trims>>,
     mirrored: Mutex<Option<MirroredLog>>,
-    /// The log has refused records because there is no room.
+    /// The log has refused records because there is no free space.
     has_refused: AtomicBool,
     /// The follower has not deleted what its leader has deleted.
     has_trim_failed: AtomicBool,

@@ -1,5 +1,5 @@
-//! Tests the remains of a node for cover, one at a time, and deletes those that are covered or whose topic was erased.
-//! [`chronik_core::copies::remains`] makes the decisions.
+//! Checks the quarantined logs of a node for redundancy, one at a time, and deletes those that are redundant or whose
+//! topic was erased. [`chronik_core::copies::remains`] makes the decisions.
 
 use super::PartitionTable;
 use super::cover::Question;
@@ -19,12 +19,12 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// How often the remains are listed. That needs no disk while there are none.
+/// How often the quarantined logs are listed. That needs no disk while there are none.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// A test is repeated after this time, and after fifty times as long as it has taken.
+/// A check is repeated after this time, and after fifty times as long as it has taken.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_FACTOR: u32 = 50;
-/// Remains are reported after so many tests in a row have failed. One may fail because a leader has changed.
+/// A quarantined log is reported after so many checks in a row have failed. One may fail because a leader has changed.
 const FAILURES_MAX: u32 = 3;
 
 #[derive(Default)]
@@ -32,13 +32,13 @@ struct Entry {
     remains: Option<Remains>,
     stays: Option<Stays>,
     is_disk_full: bool,
-    /// A test runs, or is about to, and none has found the remains uncovered.
+    /// A redundancy check runs, or is about to, and none has found that the log is not redundant.
     may_go: bool,
     failures: u32,
     due_at: Option<Monotonic>,
 }
 
-/// What a node knows about its remains.
+/// What a node knows about its quarantined logs.
 #[derive(Default)]
 pub struct KnownRemains(Mutex<BTreeMap<(Place, Name), Entry>>);
 
@@ -47,7 +47,7 @@ impl KnownRemains {
         change(lock(&self.0).entry((folder.place.clone(), folder.name)).or_default())
     }
 
-    /// Whether a test is about to delete remains in this place.
+    /// Whether a redundancy check is about to delete a quarantined log in this location.
     pub fn may_free_room(&self, place: &Place) -> bool {
         lock(&self.0).iter().any(|((at, _), entry)| at == place && entry.may_go)
     }
@@ -71,12 +71,12 @@ impl PartitionTable {
         lock(&self.remains.0).iter().map(kept).collect()
     }
 
-    /// A further sentence for a wait for room. It names the largest remains, if there are any.
+    /// A further sentence for a wait for space. It names the largest quarantined log, if there is any.
     pub fn remains_in_words(&self, data_dir: &Path) -> String {
         let all = self.kept_remains(data_dir);
         let Some(largest) = all.iter().max_by_key(|remains| remains.bytes) else { return String::new() };
         let mebibytes = all.iter().map(|remains| remains.bytes).sum::<u64>().div_ceil(1 << 20);
-        format!(". Remains use {mebibytes} MiB, which `chronik log discard` frees. The largest are {}", largest.path)
+        format!(". Quarantined logs use {mebibytes} MiB, which `chronik log discard` frees. The largest is {}", largest.path)
     }
 }
 
@@ -108,7 +108,7 @@ impl Task {
         next_step(remains, (node, id), &image, local)
     }
 
-    /// Does what needs no test. Returns whether a test is due.
+    /// Does what needs no redundancy check. Returns whether one is due.
     async fn visit(&self, folder: &Folder) -> Result<bool, String> {
         let (known, engines) = (&self.table.remains, self.table.engines());
         let is_disk_full = self.is_full(&folder.place);
@@ -137,14 +137,14 @@ impl Task {
             entry.remains = Some(remains.clone());
         });
         if step == Step::Erase && is_due {
-            self.discard(folder, "their topic was erased").await?;
+            self.discard(folder, "its topic was erased").await?;
         }
         if step == Step::PutBack && is_due {
             self.table
                 .put_back(folder, || self.step(folder, &remains) == Step::PutBack)
                 .await
                 .map_err(|why| with_causes(&why))?;
-            // Other remains may get this name.
+            // Another quarantined log may get this name.
             lock(&known.0).remove(&(folder.place.clone(), folder.name));
         }
         Ok(is_test_due)
@@ -153,11 +153,12 @@ impl Task {
     async fn discard(&self, folder: &Folder, reason: &str) -> Result<(), String> {
         let discard = async { folder.store()?.discard(folder.name).await };
         discard.await.map_err(|why| with_causes(&why))?;
-        tracing::info!(place = %folder.place, "the remains {} were deleted: {reason}", folder.name);
+        tracing::info!(place = %folder.place, "the quarantined log {} was deleted: {reason}", folder.name);
         Ok(())
     }
 
-    /// Deletes covered remains. Returns why others stay, unless the test has become outdated.
+    /// Deletes a quarantined log if it is redundant. Otherwise returns why it stays, unless the check has become
+    /// outdated.
     async fn test(&self, folder: &Folder) -> Result<Option<Stays>, String> {
         let (table, id) = (&self.table, folder.name.log);
         let describe = || async { folder.describe(table.engines()).await.map_err(|why| with_causes(&why)) };
@@ -167,11 +168,11 @@ impl Task {
         let asked = Question { id, copy: &copy, log: None, from: copy.start, peer, basis };
         match table.covers.test_from(asked, Some(folder)).await? {
             Err(uncovered) => return Ok(Some(Stays::Uncovered(uncovered.ranges))),
-            // An operator may have discarded them, and other remains may have got their name.
+            // An operator may have discarded it, and another quarantined log may have got its name.
             Ok(_) if describe().await?.copy != remains.copy => {}
             Ok(_) if self.step(folder, &remains) != step || peer.is_none() && table.totals().damage.holds(id) => {}
             Ok(_) => {
-                self.discard(folder, "an in-sync replica has their records, or the partition has deleted those offsets")
+                self.discard(folder, "an in-sync replica has its records, or the partition has deleted those offsets")
                     .await?
             }
         }
@@ -220,7 +221,7 @@ pub async fn run(table: Arc<PartitionTable>, reserved_bytes: u64) {
             }
         }
         let next_look = runtime.monotonic() + LOOK_EVERY;
-        // Each due folder has its test before another one has the next.
+        // Each due folder has its check before another one has the next.
         let tests = testing.get_or_insert_with(|| Box::pin(task.test_each(due)));
         if runtime.timeout(LOOK_EVERY, tests).await.is_ok() {
             testing = None;

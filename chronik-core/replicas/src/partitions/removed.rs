@@ -4,8 +4,8 @@
 //! The records are read through [`Wal`], so this works for every storage engine. They are durable in their files before the log is
 //! truncated. Records that cannot be kept are named instead, since a replica that never follows again endangers all later records.
 //!
-//! A file goes to the disk of its log. It goes to the data directory if that disk lacks room or refuses it, and if the log is in
-//! another engine.
+//! A file goes to the disk of its log. It goes to the data directory if that disk lacks space or refuses it, and if the
+//! log is in another engine.
 
 mod reading;
 mod refills;
@@ -66,7 +66,7 @@ pub struct Removed {
     /// A write takes one permit, and a listing all of them.
     writing: Semaphore,
     added: Notify,
-    /// The room that is left for the metadata and for the truncation itself.
+    /// The space that is left for the metadata and for the truncation itself.
     free_bytes_min: u64,
 }
 
@@ -224,7 +224,7 @@ impl<'a> Keeper<'a> {
         Ok(upto)
     }
 
-    /// Writes a file with records, if the room and the limits allow that.
+    /// Writes a file with records, if the space and the limits allow that.
     async fn store(&self, disk: Number, file: RemovedRange, content: Bytes) -> Result<(), KeepError> {
         let engine = match disk {
             DATA_DIRECTORY => self.engines.for_metadata().clone(),

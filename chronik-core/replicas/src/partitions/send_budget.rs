@@ -49,7 +49,7 @@ struct Pool {
     share_max: u64,
     used: AtomicU64,
     waiting: AtomicUsize,
-    /// Notified when a waiting stream may have room.
+    /// Notified when a waiting stream may have budget.
     changed: Notify,
     queues: Mutex<Queues>,
 }
@@ -164,7 +164,7 @@ impl Pool {
         }
     }
 
-    /// Takes the first stream whose node has room.
+    /// Takes the first stream whose node has budget.
     fn next(&self) -> Option<(NodeId, Urgency, Waiting)> {
         let mut queues = lock(&self.queues);
         let firsts = queues.by_node.iter_mut().filter_map(|(to, queue)| Some((*to, queue.first_entry()?)));

@@ -1,4 +1,5 @@
-//! Collects the facts about a replica's logs for [`chronik_core::copies::choice`], and carries out the steps for its spares.
+//! Collects the facts about a replica's logs for [`chronik_core::copies::choice`], and carries out the steps for its
+//! stale copies.
 
 use super::cover::{Covers, Question};
 use super::totals::Totals;
@@ -18,13 +19,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 
-/// Tests that read at the same time. Each holds two pieces of 1 MiB.
+/// Redundancy checks that read at the same time. Each holds two pieces of 1 MiB.
 const TESTS_MAX: usize = 4;
-/// How long the result of a test counts, and how long a test waits after a failure or at damage.
+/// How long the result of a check counts, and how long a check waits after a failure or at damage.
 const RESULT_LASTS: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 
-/// What is known about the cover of one spare.
+/// What is known about the redundancy of one stale copy.
 enum Known {
     Testing,
     Tested(Test, Result<Covered, Uncovered>),
@@ -39,7 +40,7 @@ pub(crate) struct Spares {
     runtime: Runtime,
     totals: Arc<Totals>,
     covers: Arc<Covers>,
-    /// At most one entry for each spare, with the time at which it ends.
+    /// At most one entry for each stale copy, with the time at which it ends.
     known: Mutex<BTreeMap<LogId, ByPlace>>,
     without_remains: Mutex<BTreeSet<Place>>,
     turns: Semaphore,
@@ -105,7 +106,7 @@ impl Spares {
         tried
     }
 
-    /// Whether a test of one of the replica's spares has ended, and its result still counts.
+    /// Whether a redundancy check of one of the replica's stale copies has ended, and its result still counts.
     pub fn has_result(&self, id: LogId) -> bool {
         let now = self.runtime.monotonic();
         let is_result = |entry: &(Known, Monotonic)| matches!(entry.0, Known::Tested(..)) && counts(entry, now);
@@ -118,7 +119,7 @@ impl Spares {
         all.entry(id).or_default().insert(place, (known, now + lasts));
     }
 
-    /// A move has compared the log in this place with the serving one, and has handed over.
+    /// A move has compared the log in this location with the serving one, and has handed over.
     pub(super) fn note_compared(&self, id: LogId, place: Place) {
         if let Some(replica) = self.replica(id) {
             self.note(id, place, Known::Compared(replica.leader_epoch), RESULT_LASTS);
@@ -164,7 +165,7 @@ impl Spares {
         step
     }
 
-    /// Begins a test, unless one runs or has just failed.
+    /// Begins a redundancy check, unless one runs or has just failed.
     fn verify(self: &Arc<Self>, id: LogId, copy: &Copy, test: &Test) -> Step {
         match lock(&self.known).get(&id).and_then(|known| known.get(&test.place)) {
             Some((Known::Testing, _)) => return Step::Verify(test.clone()),
@@ -174,7 +175,7 @@ impl Spares {
         self.note(id, test.place.clone(), Known::Testing, Duration::ZERO);
         let (spares, copy, asked) = (self.clone(), copy.clone(), test.clone());
         self.runtime.spawn(async move {
-            let outcome = spares.runtime.tasks().named("spare logs").attempt(spares.test(id, &copy, &asked)).await;
+            let outcome = spares.runtime.tasks().named("stale copies").attempt(spares.test(id, &copy, &asked)).await;
             let (known, lasts) = match outcome.unwrap_or_else(|_| Err("its test has panicked".into())) {
                 Ok(Err(uncovered)) if uncovered.awaits_repair => (Known::Tested(asked, Err(uncovered)), RETRY_AFTER),
                 Ok(result) => (Known::Tested(asked, result), RESULT_LASTS),

@@ -1,7 +1,8 @@
 //! All replicas on this broker, by log id.
 //!
 //! The metadata defines the replicas and their roles; [`PartitionTable::assign`] and [`PartitionTable::delete`] apply
-//! it. Logs that the metadata does not name are deleted only if their marks prove a committed deletion: see [`marking`].
+//! it. Logs that the metadata does not name are deleted only if their identities prove a committed deletion: see
+//! [`marking`].
 //!
 //! Failed logs, and logs that could not be opened, are reopened automatically: see [`reopening`]. Those of deleted
 //! topics stay for some time: see [`kept`].
@@ -574,7 +575,7 @@ impl PartitionTable {
             self.is_stopping.store(true, Ordering::Relaxed);
             let _guard = self.assigning.lock().await;
             self.second_logs.forget_all();
-            // The next start would keep those that have no marks yet.
+            // The next start would keep those that have no identities yet.
             self.delete_next(usize::MAX).await;
             self.mark(self.engines.to_mark(0), STOPPING_MAX).await;
             let save = |partition: Arc<Partition>| async move {

@@ -32,7 +32,7 @@ pub struct Totals {
     pub(super) changed: List,
     /// See [`chronik_core::driver::PartitionDriver::is_settled`].
     pub unsettled: List,
-    /// The replicas that may be offline, that hide records, and whose logs have refused records for lack of room.
+    /// The replicas that may be offline, that hide records, and whose logs have refused records for lack of space.
     pub(super) offline: List,
     pub(super) hiding: List,
     pub refusing: List,

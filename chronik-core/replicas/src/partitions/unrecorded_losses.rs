@@ -34,7 +34,7 @@ impl PartitionTable {
         }
     }
 
-    /// Notes the losses that the start has found before it had the metadata.
+    /// Records the losses that the start has found before it had the metadata.
     pub fn note_losses_of_start(&self, image: &Image) {
         let states = image
             .topic(TRANSACTION_STATE)

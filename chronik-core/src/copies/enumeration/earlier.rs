@@ -39,7 +39,7 @@ fn refills_spares(_: &World, facts: &Facts, tried: &Tried) -> Step {
 /// Only serving logs take part in an election.
 fn elects_serving_logs(_: &World, facts: &Facts, tried: &Tried) -> Step {
     let mut facts = Facts { order: None, ..facts.clone() };
-    // So it offers no spare.
+    // So it offers no stale copy.
     facts.replica.is_among_all = true;
     match next_step(&facts, tried) {
         Step::Promote { .. } if facts.replica.is_counted_on => Step::Leave(facts.replica.leader_epoch),

@@ -32,7 +32,7 @@ enum Violation {
 }
 
 impl World {
-    /// Carries out one step of a node. A test for cover is followed at once by the step that uses it.
+    /// Carries out one step of a node. A redundancy check is followed at once by the step that uses it.
     fn step(&mut self, index: usize, mut facts: Facts, decide: Decisions) -> Result<Step, Violation> {
         let mut step = (decide.step)(self, &facts, &Tried::default());
         if let Step::Verify(test) = step {

@@ -215,7 +215,7 @@ impl World {
         cover.finish()
     }
 
-    /// Whether a disk that is online, the remains or the store have this record intact.
+    /// Whether a disk that is online, a quarantined log or the store has this record intact.
     pub fn has(&self, (at, epoch): (usize, u8)) -> bool {
         let on_disks = self.nodes.iter().flat_map(Node::readable).map(|(_, log)| log);
         let is_in_logs = on_disks.chain(self.remains.iter().copied()).any(|log| log.0[at] == Cell::Intact(epoch));
@@ -249,7 +249,7 @@ impl World {
         }
     }
 
-    /// Elects an eligible replica, or else the best fallback. That election waits for a spare that was offered.
+    /// Elects an eligible replica, or else the best fallback. That election waits for a stale copy that was offered.
     pub fn elect(&mut self) {
         let has_eligible = self.nodes.iter().any(|node| node.is_eligible);
         let is_offered = |node: &Node| node.is_fallback && node.is_given_up && node.readable().next().is_some();

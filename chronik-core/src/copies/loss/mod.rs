@@ -1,7 +1,7 @@
 //! What an operator's order loses.
 //!
-//! The node of each replica names the spare that it would promote, and the controller's own code elects the leader on a copy of the
-//! metadata. So the result is that of the order, unless something changes in between.
+//! The node of each replica names the stale copy that it would promote, and the controller's own code elects the leader
+//! on a copy of the metadata. So the result is that of the order, unless something changes in between.
 
 mod words;
 
@@ -35,7 +35,7 @@ pub struct PartitionLoss {
     pub upload: Option<(Extent, Option<String>)>,
     pub continues: Continues,
     pub lost: Vec<Range<i64>>,
-    /// Offsets at which acknowledged records may be lost, too. Only a place that was not examined could show that.
+    /// Offsets at which acknowledged records may be lost, too. Only a location that was not examined could show that.
     pub doubtful: Vec<Range<i64>>,
     pub reuses_offsets: bool,
     pub deleted_can_return: bool,

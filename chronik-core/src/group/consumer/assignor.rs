@@ -75,7 +75,7 @@ fn by_subscribers(members: &[Subscriber<'_>], topics: &BTreeMap<TopicId, i32>) -
 fn range(members: &[Subscriber<'_>], topics: &BTreeMap<TopicId, i32>) -> Vec<Partitions> {
     let mut assigned = vec![Partitions::new(); members.len()];
     for (mut subscribers, subscribed) in by_subscribers(members, topics) {
-        // Static members come first, because they return with the same place in the order.
+        // Static members come first, because they return with the same position in the order.
         subscribers.sort_by_key(|at| (members[*at].instance_id.is_none(), members[*at].instance_id, members[*at].id));
         let len = i32::try_from(subscribers.len()).unwrap_or(i32::MAX);
         for topic in subscribed {

@@ -52,7 +52,7 @@ impl<K> Coordinator<K> {
             return Err(GroupError::NotConverted(NotConverted::TooLarge));
         }
         if group.members.len() >= self.settings.consumer.members_max {
-            // There is no room for the member that joins.
+            // The member that joins would exceed the limit.
             return Err(GroupError::GroupFull);
         }
         let epoch = group.generation;

@@ -52,7 +52,7 @@ impl<'a, K> Edit<'a, K> {
         }
     }
 
-    /// Deletes all records of the rosters. The offsets stay.
+    /// Deletes all records of the group members. The offsets stay.
     pub fn delete_rosters(&mut self) {
         let deletions: Vec<_> = self.group.roster_records().map(|change| change.deletion()).collect();
         for change in deletions {

@@ -2,7 +2,7 @@
 //! members adopt it with heartbeats. A [`Roster`] holds the members of such a group. Its [`Protocol`] says what is assigned, and
 //! how the records are encoded.
 //!
-//! - [`state`], [`records`]: a roster, and its records. [`edit`]: changes that are written as one batch.
+//! - [`state`], [`records`]: the group members, and their records. [`edit`]: changes that are written as one batch.
 //! - [`members`]: members join, stay, leave and time out.
 //! - [`epochs`]: the group epoch and the target assignment.
 //! - [`reconciliation`]: moves a member to its target assignment.

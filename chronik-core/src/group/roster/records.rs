@@ -1,4 +1,4 @@
-//! The records of a roster. Each type of groups has its own numbers and formats for them.
+//! The records of the group members. Each type of groups has its own numbers and formats for them.
 
 use super::Protocol;
 use crate::coordinator::{NotARecord, RawRecord};
@@ -200,7 +200,7 @@ impl RecordTypes {
     }
 }
 
-/// Identifies a record of a roster.
+/// Identifies a record of the group members.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
     Epoch,

@@ -1,7 +1,7 @@
 //! The members of a group, and their assignments.
 //!
-//! A roster consists of records, which only [`Roster::apply`] changes, of counters that follow from them, and of deadlines,
-//! which start again when a coordinator is rebuilt.
+//! The state of the group members consists of records, which only [`Roster::apply`] changes, of counters that follow
+//! from them, and of deadlines, which start again when a coordinator is rebuilt.
 
 use super::Protocol;
 use super::records::{Change, Current, GroupEpoch, Key, Progress, Target, TargetEpoch};

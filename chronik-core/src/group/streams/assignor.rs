@@ -266,8 +266,8 @@ fn place<'a>(unplaced: Vec<Spread<'a>>, processes: &Processes, extras: &mut Vec<
     }
     spreads.iter_mut().for_each(|spread| spread.fill(processes, &mut loads));
     *extras = loads.of_member;
-    // The members with room may have had an extra task of the last subtopologies already. A member with two tasks more than
-    // another has an extra task in some subtopology in which the other has none.
+    // The members with capacity may have had an extra task of the last subtopologies already. A member with two tasks
+    // more than another has an extra task in some subtopology in which the other has none.
     let mut by_load: BTreeSet<(usize, usize)> = extras.iter().copied().zip(0..).collect();
     while let (Some((fewest, to)), Some((most, from))) = (by_load.pop_first(), by_load.pop_last())
         && most > fewest + 1

@@ -154,7 +154,7 @@ fn the_election_waits_for_the_spare_of_a_replica_that_is_given_up() {
     assert_eq!(is.comparison.candidates, [NodeId(1), NodeId(2)].into());
     assert_eq!(offer_spares(&cluster.image, NodeId(1), &offer).records, [], "the request may be repeated");
 
-    // Node 2 gives its log up, and finds a spare later.
+    // Node 2 gives its log up, and finds a stale copy later.
     let verdict = Verdict { offline: vec![(cluster.at(2), vec![log])], ..Verdict::default() };
     cluster.carry_out(update_broker_states(&cluster.image, &verdict));
     cluster.apply(&give_up_logs(&cluster.image, NodeId(2), &offer).records);

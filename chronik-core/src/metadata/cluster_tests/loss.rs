@@ -10,7 +10,7 @@ fn extent(end: i64, epoch: i32) -> Extent {
     Extent { start: 0, end, last_epoch: Some(epoch), high_watermark: end }
 }
 
-/// Each log with its end and last epoch. A spare is the best log of its node.
+/// Each log with its end and last epoch. A stale copy is the best log of its node.
 fn logs(logs: &[(Kind, i64, i32)]) -> Holding {
     let copy = |&(kind, end, epoch): &(Kind, i64, i32)| Examined {
         is_promotable: kind == Spare,

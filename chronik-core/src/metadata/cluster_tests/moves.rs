@@ -257,7 +257,7 @@ fn each_cause_that_stops_a_drain_is_named() {
     assert_eq!((cluster.plan().moves, cluster.hindrances()), (1, String::new()));
     let full = [(NodeId(4), [(Obstacle::NoRoom, String::new())].into())].into();
     cluster.image.set_obstacles(Arc::new(Obstacles { brokers: full, ..Obstacles::default() }));
-    says(&cluster, "Make room on node 4");
+    says(&cluster, "Free up space on node 4");
     let cut_links = [(NodeId(2), NodeId(4))].into();
     cluster.image.set_obstacles(Arc::new(Obstacles { cut_links, ..Obstacles::default() }));
     says(&cluster, "no replication connection to node 4");

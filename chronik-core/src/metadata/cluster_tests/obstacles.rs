@@ -11,7 +11,7 @@ fn full() -> BrokerObstacles {
 }
 
 impl Cluster {
-    /// Sets the obstacles, and moves the leaders as the controller does. Returns the number of moves.
+    /// Sets the demotion reasons, and moves the leaders as the controller does. Returns the number of moves.
     fn hinder(&mut self, full_brokers: &[i32], cut_links: &[(i32, i32)]) -> usize {
         let brokers = full_brokers.iter().map(|id| (NodeId(*id), full())).collect();
         let cut_links = cut_links.iter().map(|(one, other)| link(NodeId(*one), NodeId(*other))).collect();

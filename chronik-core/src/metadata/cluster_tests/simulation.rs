@@ -4,7 +4,7 @@
 //! The logs are simplified, but leaders determine the high watermark like real ones, from the in-sync set in their own,
 //! possibly outdated image and the set that they have requested. After each step, the simulation checks the main
 //! invariant: **every leader has all committed records**, unless the election was marked as unclean; and no replica
-//! truncates committed records without that mark.
+//! truncates committed records without such an election.
 
 use super::*;
 use crate::metadata::obstacles::{Obstacle, Obstacles, link};

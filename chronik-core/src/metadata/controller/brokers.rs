@@ -16,8 +16,8 @@ use crate::metadata::records::{BrokerUnregisteredRecord, Record, RegisterBrokerR
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of partitions per round whose leadership returns to the preferred replica (Kafka's number), or moves
-/// away from a broker with an obstacle. So a restarted broker does not get all its load at once, and entries have a
-/// limited size.
+/// away from a broker with a demotion reason. So a restarted broker does not get all its load at once, and entries have
+/// a limited size.
 pub const LEADER_MOVES_PER_ROUND: usize = 1_000;
 
 /// Why a registration is refused.
@@ -218,14 +218,15 @@ fn has_movable_leaders(image: &Image, node: NodeId) -> bool {
     image.topics().any(|topic| topic.partitions.iter().any(could))
 }
 
-/// Whether the broker is active and not drained, and should lead this partition as far as its obstacles are concerned.
+/// Whether the broker is active and not drained, and should lead this partition as far as its demotion reasons are
+/// concerned.
 fn should_lead(image: &Image, partition: &Partition, node: NodeId) -> bool {
     let available: Vec<NodeId> = partition.replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
     image.is_active(node) && !image.is_drained(node) && image.obstacles().permit(node, &available)
 }
 
 /// Returns the leadership of partitions to their preferred replicas if these are in sync and active, and their brokers
-/// have no obstacle, for at most `moves_max` partitions. Replies with the number of changes.
+/// have no demotion reason, for at most `moves_max` partitions. Replies with the number of changes.
 pub fn balance_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
     return_leaders(image, &image.brokers().keys().copied().collect(), moves_max)
 }
@@ -243,8 +244,8 @@ pub fn return_leaders(image: &Image, to: &BTreeSet<NodeId>, moves_max: usize) ->
     move_leaders(image, returning, moves_max)
 }
 
-/// Moves the leadership of partitions away from brokers with an obstacle, if other replicas can lead without one, for at
-/// most `moves_max` partitions. Replies with the number of changes.
+/// Moves the leadership of partitions away from brokers with a demotion reason, if other replicas can lead without one,
+/// for at most `moves_max` partitions. Replies with the number of changes.
 pub fn hand_over_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
     if image.obstacles().is_empty() {
         return Decision::new(Vec::new(), 0);

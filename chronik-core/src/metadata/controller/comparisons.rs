@@ -161,7 +161,7 @@ impl Comparisons {
                 }
                 compared.partitions += 1;
                 compared.absent.extend(absent());
-                // No second log has confirmed the end of the elected one. An unclean election notes its loss itself.
+                // No other log has confirmed the end of the elected one. An unclean election records its loss itself.
                 if ends.len() == 1 && state.elr.iter().any(|node| ends.contains_key(node)) {
                     draft.note_lost_records(*log);
                 }

@@ -54,7 +54,7 @@ pub(crate) fn after_order(image: &Image, order: &Order, candidates: &Candidates)
     draft.image().clone()
 }
 
-/// The other nodes promote their spares first.
+/// The other nodes promote their stale copies first.
 fn give_up_disk(draft: &mut Draft, node: NodeId, candidates: &Candidates) {
     let is_on_disk = |log: &&LogId| candidates[*log].get(&node).is_none_or(|it| it.is_promoted);
     let on_disk = Vec::from_iter(candidates.keys().filter(is_on_disk).copied());

@@ -3,8 +3,9 @@
 //! While a partition has too few in-sync replicas, an offline one stays eligible. It must not get an empty log then, and so the
 //! partition would never have enough again.
 //!
-//! In a partition without a leader, a node asks for this only after the operator has given its disk up. If no other replica is
-//! eligible, the best one is then elected, as after the loss of a data directory. A node that has a spare log stays a candidate.
+//! In a partition without a leader, a node asks for this only after the operator has given its disk up. If no other
+//! replica is eligible, the best one is then elected, as after the loss of a data directory. A node that has a stale
+//! copy stays a candidate.
 
 use super::Decision;
 use super::draft::Draft;
@@ -18,7 +19,7 @@ pub(crate) fn give_up_logs(image: &Image, node: NodeId, logs: &[(LogId, LeaderEp
     count_as_lost(image, node, logs, Lead::WithoutSpare)
 }
 
-/// Like [`give_up_logs`], and the node takes part in the elections with its spare logs.
+/// Like [`give_up_logs`], and the node takes part in the elections with its stale copies.
 pub(crate) fn offer_spares(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
     count_as_lost(image, node, logs, Lead::WithSpare)
 }

@@ -15,9 +15,9 @@
 //! **Rights.** A broker that is fenced may lack changes of ACLs and users that were acknowledged meanwhile. It becomes
 //! active again when it has applied them.
 //!
-//! **Obstacles.** Brokers also report why they should not lead, and which other brokers they have no replication session
-//! with ([`super::links`]). These reports are not written either. The controller puts them into its image, where all
-//! elections read them.
+//! **Demotion reasons.** Brokers also report why they should not lead, and which other brokers they have no replication
+//! session with ([`super::links`]). These reports are not written either. The controller puts them into its image,
+//! where all elections read them.
 //!
 //! This module changes nothing itself. [`Liveness::verdict`] returns the changes that the heartbeats require and that
 //! the image does not contain yet. [`super::update_broker_states`] converts them to records, and when these are applied,
@@ -68,7 +68,7 @@ pub struct HeartbeatAnswer {
     pub fenced: bool,
     /// The broker can stop: it leads no partition that another broker could lead, and no partition relies on it.
     pub may_stop: bool,
-    /// The obstacles of all brokers.
+    /// The demotion reasons of all brokers.
     pub obstacles: Arc<Obstacles>,
 }
 
@@ -249,7 +249,7 @@ impl Liveness {
         self.unheard(image).count() > 1 && self.unheard(image).all(|it| it.is_superseded)
     }
 
-    /// The obstacles of all brokers, as of the last heartbeat or [`Liveness::verdict`].
+    /// The demotion reasons of all brokers, as of the last heartbeat or [`Liveness::verdict`].
     pub fn obstacles(&self) -> &Arc<Obstacles> {
         &self.obstacles
     }

@@ -13,18 +13,20 @@
 //!   When there are enough in-sync replicas again, no others are eligible. A replica that has lost records is removed
 //!   from both sets.
 //! - **Leader.** The leader stays if it can. Otherwise an in-sync replica is elected, or an eligible one, which is then
-//!   the only one in sync; neither loses records. Replicas on brokers without obstacles ([`Obstacles`]) are preferred: a
-//!   leader with one hands over to such an in-sync replica, and stays if there is none. So does one that is drained. A leader
-//!   with another obstacle than a wrong clock also hands over to a replica that has only that one. A leader that its followers
-//!   cannot reach also hands over to a verified eligible replica, because none can be in sync with it. Otherwise, if the configuration or the request prefers lost records
-//!   to an offline partition, any available replica is elected: preferably the last leader, and last one that is being added. This is recorded as an
-//!   unclean election ([`Partition::unclean_epoch`]). With `chronik.durability=replicated`, the last leader is elected
-//!   in this way automatically, when both sets are empty.
-//! - **Racks.** Among candidates without obstacles, those in the topic's [racks](crate::metadata::leader_racks) come first.
-//! - **Lost logs.** The other replicas truncate their logs to the leader's. If the last leader's whole log is lost and no
-//!   replica has all committed records, the next best replica is elected automatically, which is unclean: one of the
+//!   the only one in sync; neither loses records. Replicas on brokers without demotion reasons ([`Obstacles`]) are
+//!   preferred: a leader with one hands over to such an in-sync replica, and stays if there is none. So does one that
+//!   is drained. A leader with a demotion reason other than a wrong clock also hands over to a replica that has only
+//!   that one. A leader that its followers cannot reach also hands over to a verified eligible replica, because none
+//!   can be in sync with it. Otherwise, if the configuration or the request prefers lost records to an offline
+//!   partition, any available replica is elected: preferably the last leader, and last one that is being added. This is
+//!   recorded as an unclean election ([`Partition::unclean_epoch`]). With `chronik.durability=replicated`, the last
+//!   leader is elected in this way automatically, when both sets are empty.
+//! - **Racks.** Among candidates without demotion reasons, those in the topic's [racks](crate::metadata::leader_racks)
+//!   come first.
+//! - **Lost logs.** The other replicas truncate their logs to the leader's. If the last leader's whole log is lost and
+//!   no replica has all committed records, the next best replica is elected automatically, which is unclean: one of the
 //!   last eligible ones ([`Partition::last_known_elr`]), or else any other. The replica that lost its log only leads
-//!   again if it is the only one, or with a spare log.
+//!   again if it is the only one, or with a stale copy.
 //! - **Comparisons.** After an unclean stop, and in unclean elections, the candidate with the best log leads. See
 //!   [`super::election`].
 //! - **Epochs.** The partition epoch increases with each change. The leader epoch increases when the leader changes or
@@ -46,13 +48,13 @@ use std::collections::BTreeMap;
 pub(super) enum Lead<'a> {
     /// Keep the leader if possible.
     Keep,
-    /// Elect the preferred replica if it is in sync and active, and its broker has no obstacle.
+    /// Elect the preferred replica if it is in sync and active, and its broker has no demotion reason.
     Prefer,
     /// Elect this replica, under the same conditions.
     To(NodeId),
     /// Elect any available replica if there is no other.
     AnyReplica,
-    /// The node of the [`Loss`] has a spare log. It and all other logs are the candidates of an unclean election.
+    /// The node of the [`Loss`] has a stale copy. It and all other logs are the candidates of an unclean election.
     WithSpare,
     /// The node of the [`Loss`] has given its log up, and stays without one.
     WithoutSpare,

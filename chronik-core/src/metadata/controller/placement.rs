@@ -92,7 +92,7 @@ pub(super) fn place(
     }
     let active = racks_in_turn(active);
     let is_preferred = |at: &usize| racks.contains(image, active[*at].id) && can_receive(image, active[*at].id);
-    // The places of the leaders in `active`.
+    // The indexes of the leaders in `active`.
     let mut leaders: Vec<usize> = (0..active.len()).filter(is_preferred).collect();
     if leaders.is_empty() {
         leaders.extend(0..active.len());
@@ -163,9 +163,9 @@ pub(super) fn check_cordons<'a>(image: &Image, new: impl IntoIterator<Item = &'a
     }
 }
 
-/// Creates new partitions on these replicas, numbered from `first`. All active replicas are in sync, because there are no
-/// records yet. The first one whose broker is not drained and has no obstacle is the leader, preferably in `racks`, or else the
-/// first one with a usable disk, or else the first one.
+/// Creates new partitions on these replicas, numbered from `first`. All active replicas are in sync, because there are
+/// no records yet. The first one whose broker is not drained and has no demotion reason is the leader, preferably in
+/// `racks`, or else the first one with a usable disk, or else the first one.
 pub(super) fn all_fresh(
     image: &Image,
     racks: &LeaderRacks,

@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 #[derive(Clone, Debug)]
 pub struct Revocation {
     pub users: BTreeSet<String>,
-    /// Also their passwords, delegation tokens and sessions. Otherwise only their place in `super.users`.
+    /// Also their passwords, delegation tokens and sessions. Otherwise only their entry in `super.users`.
     pub deletes: bool,
     /// The super users of the controller's configuration. `None` without authorization.
     pub configured: Option<Vec<Principal>>,

@@ -12,7 +12,7 @@ use prost::{Enumeration, Message};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The most bytes of all entries. That is room for about 150,000 ACLs.
+/// The most bytes of all entries. That is enough for about 150,000 ACLs.
 const BYTES_MAX: usize = 32 << 20;
 /// What an entry needs in memory besides its texts.
 const ENTRY_BYTES: usize = 100;

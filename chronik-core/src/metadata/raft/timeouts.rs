@@ -51,7 +51,7 @@ impl Timeouts {
 
     /// The time-out in ticks; stays the same until the next reset.
     pub(super) fn ticks(&self) -> usize {
-        // A short time-out has no room for all turns.
+        // A short time-out is too short for each voter to get its own delay.
         if let Some(wait) = self.turn.map(|turn| TURN_TICKS / 2 + turn * TURN_TICKS).filter(|wait| *wait < self.base) {
             return self.base + wait;
         }

@@ -339,10 +339,10 @@ fn obstacles_from(fields: Vec<ObstacleField>) -> Result<BrokerObstacles, NotAReq
             ObstacleCode::ReadErrors => Obstacle::ReadErrors,
             ObstacleCode::NoDisk => Obstacle::NoDisk,
             ObstacleCode::Kerberos => Obstacle::Kerberos,
-            ObstacleCode::None => return Err(NotARequest::BadField("an obstacle")),
+            ObstacleCode::None => return Err(NotARequest::BadField("a demotion reason")),
         };
         if obstacles.last_key_value().is_some_and(|(last, _)| *last >= obstacle) {
-            return Err(NotARequest::BadField("the order of obstacles"));
+            return Err(NotARequest::BadField("the order of demotion reasons"));
         }
         obstacles.insert(obstacle, field.description);
     }

@@ -290,7 +290,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
             Valid::AtLeast(0),
             &[same("chronik.undo.ms")],
             "For how long `chronik topic restore` can undo the deletion of the topic, or a lower retention. A disk that needs the \
-             room ends this earlier. With 0, both are final at once.",
+             space ends this earlier. With 0, both are final at once.",
         )
         .with_key("topics.undo_ms")
     },
@@ -380,7 +380,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "86400000",
         Valid::AtLeast(0),
         &[same("log.cleaner.delete.retention.ms")],
-        "How long a compacted topic keeps the mark of a deleted key after it was first compacted, in milliseconds. A consumer \
+        "How long a compacted topic keeps the tombstone of a deleted key after it was first compacted, in milliseconds. A consumer \
          that takes longer to read the topic from its start may miss deletions.",
     ),
     def(
@@ -565,7 +565,7 @@ pub static TOPIC_CONFIGS: &[TopicConfigDef] = &[
         "false",
         Valid::Any,
         &[same("log.preallocate")],
-        "Whether a new segment's file is given its full size at once. Has no effect: the storage engine reserves room as it is \
+        "Whether a new segment's file is given its full size at once. Has no effect: the storage engine reserves space as it is \
          needed.",
     ),
     def(

@@ -15,7 +15,7 @@ pub struct Restore {
     pub allows_loss: bool,
 }
 
-/// A change of what is kept of one topic.
+/// A change of the soft-deleted data of one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     Restore(TopicId, Restore),

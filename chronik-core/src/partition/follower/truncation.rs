@@ -1,4 +1,4 @@
-//! Decides where a follower truncates its log, whether it may, and which of the removed records it keeps aside.
+//! Decides where a follower truncates its log, whether it may, and which of the removed records it saves.
 
 use super::{APPEND_RETRY_DELAY, Effect, Follower, Offline, Phase};
 use crate::ids::{LeaderEpoch, Offset};
@@ -78,7 +78,8 @@ impl Follower {
         if self.is_cutting() {
             self.phase = Phase::Detached;
             if self.pause_until.is_some() {
-                // The leader's start arrives with records, which a full disk refuses each time. So only this trim makes room.
+                // The leader's start arrives with records, which a full disk refuses each time. So only this trim frees
+                // space.
                 self.ask_to_trim(leader_start);
             }
             match self.pause_until.take() {

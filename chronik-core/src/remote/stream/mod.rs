@@ -85,7 +85,7 @@ impl Memory {
         self.used.load(Ordering::Relaxed)
     }
 
-    /// The callers hold one lock, so two of them cannot take the same room.
+    /// The callers hold one lock, so two of them cannot take the same budget.
     pub fn reserve(self: &Arc<Self>, bytes: u64) -> Option<Permit> {
         let fits = self.used_bytes().saturating_add(bytes) <= self.max;
         fits.then(|| Permit::new(self.clone(), bytes, false))

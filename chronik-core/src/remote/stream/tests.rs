@@ -1,4 +1,4 @@
-//! An outbox with a link that notes what it gets, and the content of objects.
+//! An outbox with a link that records what it gets, and the content of objects.
 
 use super::layout::{Places, pack, unpack};
 use super::outbox::{FOLLOWER_BYTES_MAX, LATE, NO_MEMORY, Opened, Outbox, Settings, Way};

@@ -32,7 +32,7 @@ crate::reports! {
         pub ordered: usize,
         pub total_bytes: Option<u64>,
         pub free_bytes: Option<u64>,
-        /// An earlier disk of the list, whose room is the same.
+        /// An earlier disk of the list, with which it shares its free space.
         pub same_file_system_as: Option<String>,
         /// Online and offline ones.
         pub replicas: usize,
@@ -48,7 +48,7 @@ crate::reports! {
         pub bytes_to_move: u64,
         /// Why its replicas cannot get to other disks now.
         pub stuck: Option<String>,
-        /// The folders of logs that no replica uses: remains, and logs that the metadata does not name.
+        /// The folders of logs that no replica uses: quarantined logs, and logs that the metadata does not name.
         pub set_aside: Vec<String>,
     }
 }

@@ -69,7 +69,7 @@ operations! {
     IsController {} => bool, Node, [];
     /// Lists what can be restored of the topics that the client may describe.
     ListKept {} => Vec<Kept>, Controller, [];
-    /// Restores, erases or hides what is kept of the topics with these names. Fails with the first refusal.
+    /// Restores, erases or hides the soft-deleted data of the topics with these names. Fails with the first refusal.
     Undo { commands: Vec<(String, Text<Command>)>, dry_run: bool } => (), Controller, commands.iter().flat_map(to_undo);
     /// Stores the retention in the configuration file of a node. Returns the number of topics whose retention falls.
     StoreRetention { node: i32, ms: Option<i64>, bytes: Option<u64>, deletes: bool, compacts: bool, offsets_ms: i64 } => usize, Controller, [Cluster(ClusterAction)];
@@ -121,7 +121,7 @@ operations! {
     DescribeLoss { order: Order } => Loss, Any, [Cluster(Alter)], takes 10;
     /// Lists this node's copies of these partitions, in their order.
     ListCopies { logs: Vec<repair::Position> } => Vec<Holding>, Node, [Cluster(ClusterAction)], takes 5;
-    /// Like [`ReadCopy`], for one of the spares of this node's replica. They are numbered from 0.
+    /// Like [`ReadCopy`], for one of the stale copies of this node's replica. They are numbered from 0.
     ReadSpare { from: repair::Position, upto: i64, number: usize } => repair::SpareOffer, Node, [Cluster(ClusterAction)];
     /// Checks the records of this node's replica from a position on. With `upto`, also returns them.
     ReadCopy { from: repair::Position, upto: Option<i64> } => repair::Offer, Node, [Cluster(ClusterAction)];

@@ -8,7 +8,7 @@ use chronik_core::ids::{LogId, Offset, TopicId};
 use std::ops::Range;
 
 reports! {
-    /// A place in the logs of a node, which are ordered by their ids.
+    /// A position in the logs of a node, which are ordered by their ids.
     pub struct Position {
         pub topic_id: Text<TopicId>,
         pub partition: i32,
@@ -54,12 +54,12 @@ reports! {
         pub records: String,
     }
 
-    /// What a spare has from an offset on.
+    /// What a stale copy has from an offset on.
     pub struct SpareOffer {
-        /// Empty if the replica has fewer spares.
+        /// Empty if the replica has fewer stale copies.
         pub offer: Offer,
         pub spares: usize,
-        /// The path of a disk of the node that may have another spare, and cannot be read.
+        /// The path of a disk of the node that may have another stale copy, and cannot be read.
         pub offline_disk: Option<String>,
     }
 
@@ -123,6 +123,6 @@ impl Offer {
     }
 }
 
-/// For each coordinator of a node: its partition of `__transaction_state`, its leader epoch, and the outcomes that it knows, each
-/// with the place of its transaction in the request.
+/// For each coordinator of a node: its partition of `__transaction_state`, its leader epoch, and the outcomes that it
+/// knows, each with the index of its transaction in the request.
 pub type Outcomes = Vec<(i32, i32, Vec<(usize, chronik_core::txn::resolution::Outcome)>)>;

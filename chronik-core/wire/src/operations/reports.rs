@@ -65,7 +65,7 @@ pub type Load = (String, Option<(u64, u64)>, Vec<(Text<TopicId>, i32, u64, u64, 
 pub type Shares = (String, String, u64, BTreeMap<i16, u64>, u64, BTreeMap<String, u64>);
 
 reports! {
-    /// The second logs of a topic on one node. In a pair, the serving log comes first.
+    /// The future or shadow logs of a topic on one node. In a pair, the serving log comes first.
     pub struct SecondLogs {
         /// The shadow or move that the node has begun, as in the topic's configuration.
         pub of: Option<String>,

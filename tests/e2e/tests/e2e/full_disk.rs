@@ -322,8 +322,8 @@ fn a_cluster_node_continues_while_another_process_fills_its_disk() {
         });
     }
     let ready = cluster.http(2, "/readyz").unwrap_or_default();
-    assert!(ready.contains(&format!("{} is full", data.display())) && ready.contains("Make room"), "{ready}");
-    assert!(cluster.log(2).contains("there is no room for records"), "the log names the cause");
+    assert!(ready.contains(&format!("{} is full", data.display())) && ready.contains("Free up space"), "{ready}");
+    assert!(cluster.log(2).contains("there is no space for records"), "the log names the cause");
     if let Some(prometheus) = chronik_e2e::prometheus::Prometheus::start(&[cluster.admin(2)]) {
         prometheus.wait_for_alerts(&["ChronikDiskFull"]);
     }

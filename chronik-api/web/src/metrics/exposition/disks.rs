@@ -9,7 +9,7 @@ use std::fmt;
 pub(super) fn encode(Snapshot { disks, findings, .. }: &Snapshot, out: &mut Families<'_>) -> fmt::Result {
     let values: [Series<Disk, Option<u64>>; 6] = [
         ("chronik_disk_bytes", "Size of the disk's file system", |disk| disk.total_bytes),
-        ("chronik_disk_free_bytes", "Room left on it", |disk| disk.free_bytes),
+        ("chronik_disk_free_bytes", "Free space on it", |disk| disk.free_bytes),
         ("chronik_disk_log_bytes", "Bytes the logs on the disk occupy", |disk| Some(disk.log_bytes)),
         ("chronik_disk_replicas", "Replicas on the disk, online or not", |disk| Some(disk.replicas as u64)),
         ("chronik_disk_moves", "Replicas that move from the disk to another one", |disk| Some(disk.moves_out as u64)),

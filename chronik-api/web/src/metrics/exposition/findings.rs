@@ -17,7 +17,7 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
         ("chronik_damaged_files", "Small files of the data directory that were found damaged", findings.files.len()),
         (
             "chronik_data_directory_unwritable",
-            "1 if test writes to the data directory fail or find no room",
+            "1 if test writes to the data directory fail or find no space",
             findings.data_directory.iter().len(),
         ),
         ("chronik_damaged_partitions", "Replicas with records that cannot be read", findings.damaged.len()),
@@ -35,7 +35,7 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
         ),
         (
             "chronik_remains_kept",
-            "Logs that were set aside and may have the last copy of records",
+            "Quarantined logs that may have the last copy of records",
             findings.remains.iter().filter(|remains| remains.stays.is_some()).count(),
         ),
         ("chronik_clock_in_doubt", "1 if the clock has jumped, or differs from others", findings.clock.iter().len()),
@@ -61,7 +61,7 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
     let wait = findings.storage_wait.as_ref().map_or(0, |(_, wait)| wait.as_secs());
     out.gauge(
         "chronik_storage_wait_seconds",
-        "Age of the oldest pending write or sync; 0 while that is an obstacle",
+        "Age of the oldest pending write or sync; 0 while that is a demotion reason",
         wait,
     )?;
     let help = "Time since the last complete check of all records; absent before the first one";

@@ -164,7 +164,7 @@ fn losses(before: &Effective, after: &Effective) -> Vec<String> {
         }
         if let Some(age) = lowered("compact", "delete.retention.ms") {
             losses.push(format!(
-                "This deletes the marks of deleted keys after {age}. Slower consumers miss these deletions."
+                "This deletes the tombstones of deleted keys after {age}. Slower consumers miss these deletions."
             ));
         }
     }
@@ -206,7 +206,7 @@ mod tests {
             ("cleanup.policy=compact", "cleanup.policy=compact retention.ms=1", None),
             ("cleanup.policy=compact", "cleanup.policy=compact,delete", Some("older than 7d")),
             ("cleanup.policy=compact retention.ms=-1", "retention.ms=-1", None),
-            ("cleanup.policy=compact", "cleanup.policy=compact delete.retention.ms=1h", Some("marks")),
+            ("cleanup.policy=compact", "cleanup.policy=compact delete.retention.ms=1h", Some("tombstones")),
             ("cleanup.policy=compact min.compaction.lag.ms=1d", "cleanup.policy=compact", Some("earlier records")),
             ("", "chronik.undo.ms=1h", Some("erased after 1h")),
             ("chronik.undo.ms=0", "", None),

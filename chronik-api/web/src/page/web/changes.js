@@ -151,7 +151,7 @@ function configureForm({ summary: { topic }, configs: own, effective_configs: al
 function undoNote(ms) {
   if (ms === 0) return warning('This topic cannot be restored.')
   const time = ms ? spanInWords(ms) : '24 hours unless it has another setting'
-  return el('p', null, `You can restore it from the list of topics for ${time}, or for less if a disk needs the room.`)
+  return el('p', null, `You can restore it from the list of topics for ${time}, or for less if a disk needs the space.`)
 }
 
 function deleteTopic(detail) {

@@ -12,7 +12,7 @@ const diskNote = disk => [
   disk.moves_in > 0 && `${several(disk.moves_in, 'move')} to it`,
   disk.moves_out > 0 && `${several(disk.moves_out, 'move')} from it, ${bytes(disk.bytes_to_move)} to copy`,
   disk.stuck,
-  disk.same_file_system_as && `shares its room with ${disk.same_file_system_as}`,
+  disk.same_file_system_as && `shares its space with ${disk.same_file_system_as}`,
 ].filter(Boolean).join('; ')
 
 const disks = state => state.disks.some(disk => !disk.is_data_dir) && el('section', { 'data-key': 'disks' },

@@ -39,11 +39,11 @@ function deleted(state) {
   return (found.length > 0 || left > 0) && el('section', { 'data-key': 'deleted' },
     el('h2', null, state.deleted_count > state.deleted_topics_count ? 'Deleted topics and lowered retentions' : 'Deleted topics'),
     left > 0 && el('p', null, withCode(`${several(left, 'older change')} are not listed. \`chronik topic list --deleted\` shows all.`)),
-    table('They are erased earlier if a disk needs the room', [
-      { name: 'Topic', cell: kept => [untrusted(kept.topic), kept.kept === 'records' && el('div', { class: 'note' }, 'its retention was lowered; records that this removes are kept')] },
+    table('They are erased earlier if a disk needs the space', [
+      { name: 'Topic', cell: kept => [untrusted(kept.topic), kept.kept === 'records' && el('div', { class: 'note' }, 'its retention was lowered; records that this removes are soft-deleted')] },
       { name: 'Partitions', number: true, wide: true, cell: kept => number(kept.partitions) },
       { name: 'Since', wide: true, cell: kept => dateAndMinute(kept.since_ms) },
-      { name: 'Kept until', cell: kept => dateAndMinute(kept.until_ms) },
+      { name: 'Restorable until', cell: kept => dateAndMinute(kept.until_ms) },
       state.changes ? { name: 'Restore it', cell: restoreTopic }
         : { name: 'Restore it', wide: true, cell: kept => command(commandLine('topic restore', kept.topic, { id: !isNewest(kept) && kept.id })) },
     ], found, { key: kept => `${kept.kept} ${kept.id}` }))

@@ -1,4 +1,4 @@
-//! Deleted topics that are kept on further disks.
+//! Soft-deleted topics on further disks.
 
 use super::mounts::Node;
 use super::*;

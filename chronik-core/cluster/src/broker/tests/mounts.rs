@@ -140,8 +140,8 @@ impl Folder for Logs {
     }
 }
 
-/// The notes of the data directory. The list of the disks is among the writes that [`Failures::writes_left`] counts.
-/// Writes wait while the directory has a file named `hangs`, and create the file `waits`.
+/// The state files of the data directory. The list of the disks is among the writes that [`Failures::writes_left`]
+/// counts. Writes wait while the directory has a file named `hangs`, and create the file `waits`.
 struct NoteFolder(PathBuf, Arc<Failures>);
 
 impl Notes for NoteFolder {

@@ -1,4 +1,4 @@
-//! The spare logs of a node with several disks. [`LOG`] begins on the disk `a`.
+//! The stale copies of a node with several disks. [`LOG`] begins on the disk `a`.
 
 use super::disks::{BOTH, copy, running, stopped};
 use super::mounts::Node;

@@ -52,7 +52,7 @@ pub(super) struct ControllerState {
     /// A registration had to wait.
     has_deferred: bool,
     pub(super) moves: MoveRounds,
-    /// The obstacles of brokers have changed: partitions may have to move.
+    /// The demotion reasons of brokers have changed: partitions may have to move.
     hands_over: bool,
     pub(super) migration: Migration,
 }
@@ -209,9 +209,9 @@ impl Node {
         let is_leaving = self.hand_over_if_hindered();
         if let Some(state) = self.controller.as_mut().filter(|state| state.hands_over && !is_leaving) {
             let records = controller::hand_over_leaders(&state.image, controller::LEADER_MOVES_PER_ROUND).records;
-            // Later changes of a partition take the obstacles into account by themselves.
+            // Later changes of a partition take the demotion reasons into account by themselves.
             state.hands_over = !records.is_empty();
-            self.propose_records("partitions led by brokers without obstacles", records);
+            self.propose_records("partitions led by brokers without demotion reasons", records);
         }
         if let Some((state, mut to)) = self.controller.as_ref().zip(returns_to) {
             to.retain(|node| !self.controller_client.has_damaged_replicas(*node));

@@ -78,13 +78,14 @@ impl Unstarted {
 }
 
 impl Copies {
-    /// Notes a request, and returns whether it has arrived before.
+    /// Records a request, and returns whether it has arrived before.
     pub fn is_copy(&mut self, from: NodeId, number: u64) -> bool {
         !self.numbers.entry(from).or_default().insert(number)
     }
 
-    /// Notes the markers of a request. `None` if one of their producers has a marker in a later request of the same process, or in an
-    /// earlier one that has not started. The coordinator sends refused markers again if it still needs them.
+    /// Records the markers of a request. `None` if one of their producers has a marker in a later request of the same
+    /// process, or in an earlier one that has not started. The coordinator sends refused markers again if it still
+    /// needs them.
     pub(super) fn admit_markers(&mut self, from: NodeId, number: u64, frame: &Bytes) -> Option<Unstarted> {
         let producers = producers_that_keep_their_epoch(frame);
         let process = number >> COUNTER_BITS;

@@ -26,7 +26,8 @@ const FENCED_AFTER: Duration = Duration::from_secs(10);
 /// The time between two attempts to hand over the controller's role, and the time that one gets.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(5);
 const HAND_OVER_WITHIN: Duration = Duration::from_secs(1);
-/// The vitals are compared ten times a second. Of a longer gap than this, the rest counts as a pause of this process.
+/// The health samples are compared ten times a second. Of a longer gap than this, the rest counts as a pause of this
+/// process.
 const LOOK_GAP_MAX: Duration = Duration::from_millis(500);
 
 /// The tests of the disk with the metadata log.
@@ -136,7 +137,7 @@ impl Node {
         let testing_since =
             lock(&self.vitals.tests).running_since.filter(|_| is_on).map(|it| Monotonic((it.0 + now.0) / 2));
         let own = [self.writes_metadata_since(), testing_since].into_iter().flatten().map(|it| Wait::of_disk(it..now));
-        // Writes also wait for room, and while they are retried.
+        // Writes also wait for space, and while they are retried.
         let is_explained = client.own_obstacles.has(|it| it == Obstacle::NoRoom) || self.disk.unwritable().is_some();
         let wait = own.chain(lock(&client.storage_wait).clone()).max_by_key(Wait::length).filter(|_| !is_explained);
         let mut peers = self.member_nodes(false);
@@ -150,7 +151,7 @@ impl Node {
             let seconds = waits.longest().as_secs_f32();
             format!("its {slowest} hangs or is slow, unlike those of other nodes: a write has waited for {seconds:.1} s or more")
         });
-        // This obstacle also moves the controller's role.
+        // This demotion reason also moves the controller's role.
         let error = lock(&client.data_directory_error).clone();
         let fault = error.map(|why| format!("its data directory cannot be written: {why}")).or(fault);
         client.own_obstacles.observe(Obstacle::SlowStorage, slow_storage, now, fault);
@@ -202,7 +203,7 @@ impl Node {
         lock(&self.controller_client.confirmation).writes_metadata_since()
     }
 
-    /// Lets a voter without such an obstacle become the controller. Returns whether an attempt is in progress.
+    /// Lets a voter without such a demotion reason become the controller. Returns whether an attempt is in progress.
     pub(super) fn hand_over_if_hindered(&mut self) -> bool {
         let (now, client) = (self.now(), &self.controller_client);
         if !self.raft.role().is_leader || !client.own_obstacles.has(Obstacle::concerns_controller) {
@@ -214,7 +215,7 @@ impl Node {
         let obstacles = client.obstacles();
         let is_fit = |node| self.is_connected_to(node) && !obstacles.has(node, Obstacle::concerns_controller);
         let Some(to) = self.raft.successor_among(&is_fit) else { return false };
-        tracing::warn!(node = to.0, "transferring leadership to node {to}, because this node has an obstacle");
+        tracing::warn!(node = to.0, "transferring leadership to node {to}, because this node has a demotion reason");
         self.vitals.handed_over_at = Some(now);
         self.raft.handle(now, Input::TransferLeader { to });
         true

@@ -3,8 +3,9 @@
 //! It surrounds the channel of the links, so it works with each transport. [`writing`]: the objects of a leader, and their deletion.
 //! [`reading`]: how a follower turns references into records. [`probe`]: whether nodes have the same store.
 //!
-//! **Locks.** All partitions share an object, so the outbox has a lock. It is taken under the lock of a partition, and before that of
-//! a lane. The inbox's lock is never held while a partition is called. Other topics take them only if they share a mark.
+//! **Locks.** All partitions share an object, so the outbox has a lock. It is taken under the lock of a partition, and
+//! before that of a lane. The inbox's lock is never held while a partition is called. Other topics take them only if
+//! they share a flag with a topic that uses the store.
 
 mod probe;
 mod reading;

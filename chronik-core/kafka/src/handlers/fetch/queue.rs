@@ -1,8 +1,9 @@
 //! Reads the records of a fetch's partitions. Reads that wait for a device run at the same time.
 //!
-//! **The response is the same as if the partitions were read one after the other.** While a read waits, the next partitions are
-//! read ahead of their turn, if the limit of the fetch has room for the limits of all of them. Results are taken in order. A result
-//! is used only if its range is the one that the partition gets in its turn. Otherwise the partition is read again.
+//! **The response is the same as if the partitions were read one after the other.** While a read waits, the next
+//! partitions are read ahead, if the budget of the fetch suffices for the limits of all of them. Results are taken in
+//! order. A result is used only if its range is the one that the partition would get in a sequential read. Otherwise
+//! the partition is read again.
 //!
 //! **Memory** is reserved before each read. Only the first partition with records waits for it, and all reads ahead end before that.
 
@@ -42,7 +43,7 @@ pub(super) struct Queue<'a> {
 
 struct Entry<'a> {
     readable: Readable,
-    /// `None` if the partition is read in its turn.
+    /// `None` if the partition is not read ahead.
     started: Option<Started<'a>>,
     outcome: &'a mut Outcome,
 }
@@ -213,7 +214,7 @@ impl<'a> Queue<'a> {
         self.conclude(entry).await;
     }
 
-    /// Completes the outcome of the partition whose turn it is.
+    /// Completes the outcome of the next partition in the order.
     async fn conclude(&mut self, Entry { readable, started, outcome }: Entry<'a>) {
         let Some(started) = started else {
             outcome.available = readable.limit;

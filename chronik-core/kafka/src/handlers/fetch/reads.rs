@@ -32,7 +32,7 @@ const EMPTY_BATCH_DELAY: Duration = Duration::from_millis(10);
 pub(super) struct Reads {
     session: Option<InSession>,
     watch: Arc<Watch>,
-    /// Ordered by turn.
+    /// In fetch order.
     reads: Vec<Read>,
 }
 
@@ -139,7 +139,7 @@ impl Reads {
     fn select(&mut self, new_view: Option<&View>) -> bool {
         let reads = &mut self.reads;
         let Some(own) = &self.session else {
-            // The turns are the places.
+            // Without a session, the numbers in the fetch order are the indexes.
             self.watch.take().into_iter().for_each(|turn| reads[turn as usize].outcome = None);
             if new_view.is_some() {
                 reads.iter_mut().for_each(|read| read.outcome = None);

@@ -1,7 +1,8 @@
 //! Batches whose engine is busy: too many bytes wait to be written.
 //!
-//! Such a batch waits, and later batches of its connection or its transaction wait behind it. A refusal would make the producer send
-//! the bytes again, and would lose records with acks=0. A log does not report when it has room again, so the append is repeated.
+//! Such a batch waits, and later batches of its connection or its transaction wait behind it. A refusal would make the
+//! producer send the bytes again, and would lose records with acks=0. A log does not report when it accepts appends
+//! again, so the append is repeated.
 
 use super::transactional::Transaction;
 use super::{Entry, PartitionError, Slot, Stored, refused, try_append};
@@ -35,8 +36,8 @@ impl Wait {
         Self { began, timeout }
     }
 
-    /// Calls `attempt` until it has a result. The second call has no pause, because the first one may have made room.
-    /// `engine` returns the name of the batch's engine.
+    /// Calls `attempt` until it has a result. The second call has no pause, because the first one may have freed
+    /// capacity. `engine` returns the name of the batch's engine.
     async fn repeat<T, E>(
         self,
         runtime: &Runtime,
@@ -55,7 +56,7 @@ impl Wait {
             let now = runtime.now();
             let may_wait = hung.may_wait(&engine, now.monotonic);
             if let Some(result) = attempt(now) {
-                // A refusal for another reason does not show that the engine has room.
+                // A refusal for another reason does not show that the engine has capacity.
                 if result.is_ok() {
                     hung.wait_succeeded(&engine);
                 }

@@ -1,4 +1,4 @@
-//! Chooses the error of a batch that is not appended, and notes it for the batches behind it.
+//! Chooses the error of a batch that is not appended, and records it for the batches behind it.
 
 use super::PartitionError;
 use crate::broker::Broker;
@@ -11,7 +11,7 @@ use chronik_proto_kafka::ErrorCode;
 use chronik_replicas::partitions::Partition;
 use std::fmt::Display;
 
-/// Notes that a batch was not appended, and returns its error.
+/// Records that a batch was not appended, and returns its error.
 pub fn refused(broker: &Broker, partition: &Partition, header: &Header, error: PartitionError) -> PartitionError {
     first_batches::note_refused(broker, partition, header, error.code);
     error

@@ -86,7 +86,7 @@ impl Transaction {
 
     /// Refuses a batch from a connection that its client has given up. With V2, the epoch shows the batch's transaction.
     ///
-    /// The refusal is not noted for later batches: it must not delay those of the client's new connection.
+    /// The refusal is not recorded for later batches: it must not delay those of the client's new connection.
     pub fn check_connection(&self, header: &Header, call: &Call) -> Result<(), PartitionError> {
         let producer = Identity { producer: header.producer_id, epoch: header.producer_epoch };
         let may_be_late = header.attributes.is_transactional() && !self.enlists();

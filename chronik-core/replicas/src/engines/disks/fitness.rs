@@ -34,7 +34,7 @@ fn is_caused_by_disk(error: &LogError) -> bool {
 }
 
 impl Disk {
-    /// Notes what a test of a further disk has found. `counter` is the one that it has stored.
+    /// Records what a test of a further disk has found. `counter` is the one that it has stored.
     pub(super) fn note_test(
         &mut self,
         counter: &io::Result<u64>,
@@ -74,7 +74,7 @@ impl Engines {
         }
     }
 
-    /// Runs a test write to the data directory, and notes what it shows. It may block.
+    /// Runs a test write to the data directory, and records what it shows. It may block.
     pub fn test_data_directory(&self, reserved_bytes: u64, test: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let outcome = test();
         self.with_fitness(DATA_DIRECTORY, |fitness| fitness.tested(!outcome.as_ref().is_err_and(is_lack_of_room)));
@@ -86,7 +86,7 @@ impl Engines {
         outcome
     }
 
-    /// Opens a log that may have to be created, and notes whether its disk could do that.
+    /// Opens a log that may have to be created, and records whether its disk could do that.
     pub(in crate::engines) async fn create_in(
         &self,
         place: &Place,
@@ -105,7 +105,7 @@ impl Engines {
         created
     }
 
-    /// Whether a creation that has failed in this place should be repeated at once on another disk.
+    /// Whether a creation that has failed in this location should be repeated at once on another disk.
     pub(super) fn has_better_disk(&self, id: LogId, failed: &Place) -> bool {
         let cordoned = self.cordoned();
         let Some((state, number)) = self.disk_state().zip(failed.disk()) else { return false };

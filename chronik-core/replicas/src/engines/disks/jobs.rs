@@ -1,7 +1,8 @@
 //! Runs the calls to a directory. Each may hang for ever, and cannot be interrupted.
 //!
-//! The task that has the directory's turn waits for its job, so a disk that hangs keeps only one thread. That wait ends early only
-//! when an operator replaces the disk. The result of such a job is dropped, and its [`super::Folder`] keeps it from the new disk.
+//! The task that holds the directory's permit waits for its job, so a disk that hangs keeps only one thread. That wait
+//! ends early only when an operator replaces the disk. The result of such a job is dropped, and its [`super::Folder`]
+//! keeps it from the new disk.
 
 use super::{Directory, DiskSet};
 use std::sync::Arc;
@@ -41,7 +42,7 @@ pub(super) enum NoResult {
 }
 
 impl DiskSet {
-    /// The caller has the directory's turn, unless the job only reads.
+    /// The caller holds the directory's permit, unless the job only reads.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         row: usize,

@@ -1,6 +1,6 @@
-//! The notes about the disks.
+//! The state files of the disks.
 //!
-//! | Note | Content | Written |
+//! | State file | Content | Written |
 //! |---|---|---|
 //! | [`DISKS`] | the disks, and the disks of each replica | when that changes |
 //! | [`DISK_COUNTERS`] | the counter of each disk, and whether one has failed | in each round, and at a stop |
@@ -111,7 +111,7 @@ pub struct Entry {
     /// The disks that may have the log with its records. During a move, the target is the last one. A number without a disk
     /// stands for one that was given up.
     pub disks: Vec<Number>,
-    /// Its size when it was last open, to find room for it.
+    /// Its size when it was last open, to find space for it.
     pub bytes: u64,
     /// The disk that an operator has chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -119,15 +119,15 @@ pub struct Entry {
     /// Its log was found on another disk than the recorded one, and the controller has not been told.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_doubted: bool,
-    /// Its log is a promoted spare. It returns to these disks if another node leads next. Release 0.4.0 ignores this and the next
-    /// field, and lets that log follow, as it does with each former log that it uses.
+    /// Its log is a promoted stale copy. It returns to these disks if another node leads next. Release 0.4.0 ignores
+    /// this and the next field, and lets that log follow, as it does with each former log that it uses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promoted_from: Option<Vec<Number>>,
     /// It was given up as an only copy, before this leader epoch. The metadata does not show that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lossy_epoch: Option<i32>,
-    /// Its log has all records, and must still get the mark `serves` with this number: see [`super::takeover`]. Release 0.4.0
-    /// ignores this, and leaves that log unused and unchanged.
+    /// Its log has all records, and must still get the copy role `serves` with this number: see [`super::takeover`].
+    /// Release 0.4.0 ignores this, and leaves that log unused and unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takeover_mark: Option<u64>,
 }
@@ -281,7 +281,8 @@ impl Engines {
         Ok(())
     }
 
-    /// Records the counters that the disks have stored. The note follows the list, so it proves that there was one.
+    /// Records the counters that the disks have stored. The state file follows the list, so it proves that there was
+    /// one.
     pub(super) async fn record_counters(&self) -> io::Result<()> {
         let Some(disks) = &self.disks else { return Ok(()) };
         let _turn = disks.writing_counters.lock().await;

@@ -1,12 +1,12 @@
 //! The disks of a node that has several.
 //!
 //! Each further disk has an engine of its own, with its own journal and threads. Topics still name the built-in engine.
-//! [`Engines`] resolves that name to a *place*: the data directory, or a further disk. A replica's logs in several places are
-//! treated like those in several engines.
+//! [`Engines`] resolves that name to a *log location*: the data directory, or a further disk. A replica's logs in
+//! several locations are treated like those in several engines.
 //!
 //! Without [`Engines::set_disks`], nothing here has an effect.
 //!
-//! - `state`: what is known about the disks. `list`: the notes that store it.
+//! - `state`: what is known about the disks. `list`: the state files that store it.
 //! - `start`: the start and the stop of the node. `past`: the checks before the start.
 //! - `watch`: tests the disks, takes them offline, and takes them into use. `replace`: puts a new disk in the place of one.
 //! - `jobs`: the calls to a directory, which may hang.
@@ -106,7 +106,7 @@ pub(super) struct DiskSet {
     went_offline: tokio::sync::Notify,
 }
 
-/// The name of the engine that the place with this name belongs to.
+/// The name of the engine that the location with this name belongs to.
 pub fn engine_of(place: &str) -> &str {
     if Place::named(place).disk().is_some() { BUILT_IN } else { place }
 }
@@ -131,7 +131,7 @@ impl Engines {
         self.disks.as_ref().map(|disks| lock(&disks.state))
     }
 
-    /// The engine of a further disk. `None` if the place is something else.
+    /// The engine of a further disk. `None` if the location is something else.
     pub(super) fn engine_of_disk(&self, place: &Place) -> Option<Result<Arc<dyn WalEngine>, LogError>> {
         let number = place.disk().filter(|number| *number != DATA_DIRECTORY)?;
         let state = self.disk_state()?;
@@ -160,7 +160,7 @@ impl Engines {
         }
     }
 
-    /// The places of the further disks that are online, and whether those are all.
+    /// The locations of the further disks that are online, and whether those are all.
     pub(crate) fn further_places(&self) -> (Vec<Place>, bool) {
         let Some(state) = self.disk_state() else { return (Vec::new(), true) };
         let further = state.online().filter(|disk| disk.known.number != DATA_DIRECTORY);
@@ -192,7 +192,7 @@ impl Engines {
         distinct.filter_map(|disk| disk.device()).collect()
     }
 
-    /// The size and the free space of a place's device. A further disk has reported them in its last test.
+    /// The size and the free space of a location's device. A further disk has reported them in its last test.
     pub fn device_of(&self, place: &Place) -> Option<(u64, u64)> {
         if let Some(number) = place.disk().filter(|number| *number != DATA_DIRECTORY) {
             return self.disk_state()?.online().find(|disk| disk.known.number == number)?.device();

@@ -1,8 +1,8 @@
 //! Compares the data directory with the further disks, before a start changes anything.
 //!
-//! A node of a cluster gets missing metadata from the others. A single broker has no other source, so it does not start if its
-//! disks prove that its data directory is missing or older. Starts without these disks can bring older metadata
-//! past the marks of newer logs. So the start that accepts it keeps all logs that it does not name.
+//! A node of a cluster gets missing metadata from the others. A single broker has no other source, so it does not start
+//! if its disks prove that its data directory is missing or older. Starts without these disks can bring older metadata
+//! past the metadata positions of newer logs. So the start that accepts it keeps all logs that it does not name.
 
 use super::Directory;
 use super::list::StoredList;

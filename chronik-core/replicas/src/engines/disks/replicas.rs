@@ -9,11 +9,11 @@
 //! | | 2. The log is created | The log |
 //! | a refill | 1. The replica leaves the in-sync and eligible sets | The first log. Nothing depends on it |
 //! | | 2. The list names only the new disk | A missing or incomplete log. The first one is a former log |
-//! | | 3. The replica is in sync, and the former log is deleted or set aside | The new log, and perhaps the former one |
-//! | a move | 1. The serving log gets the mark `serves` | That log |
+//! | | 3. The replica is in sync, and the former log is deleted or quarantined | The new log, and perhaps the former one |
+//! | a move | 1. The serving log gets the copy role `serves` | That log |
 //! | | 2. The list names both disks | That log, even if the other disk is missing |
-//! | | 3. The copy is made, and [`chronik_core::copies::mark`] hands over | The marks decide. `hands-over` needs both disks |
-//! | | 4. The first log is deleted, or its disk is offline | The new log, with the mark `serves` |
+//! | | 3. The copy is made, and [`chronik_core::copies::mark`] hands over | The copy roles decide. `hands-over` needs both disks |
+//! | | 4. The first log is deleted, or its disk is offline | The new log, with the copy role `serves` |
 //! | | 5. The list names only the new disk | The same |
 //!
 //! A move from a full disk skips step 1, and ends with a [`super::takeover`].
@@ -40,7 +40,7 @@ pub(super) fn is_of_replica(id: LogId) -> bool {
 }
 
 impl State {
-    /// Notes the former logs among those of a disk that goes online, and returns the others.
+    /// Records the former logs among those of a disk that goes online, and returns the others.
     pub(super) fn sort_logs(&mut self, number: Number, logs: &[LogId]) -> Vec<LogId> {
         let logs = logs.iter().copied().filter(|id| is_of_replica(*id));
         let (named, former): (Vec<_>, Vec<_>) = logs.partition(|id| self.places.disks(*id).contains(&number));
@@ -55,7 +55,7 @@ impl Engines {
         self.metadata().map(|(node, image)| image.cordoned_dirs(node)).unwrap_or_default()
     }
 
-    /// The places in which an engine may have a log of the replica.
+    /// The locations in which an engine may have a log of the replica.
     pub(in crate::engines) fn places_in(&self, engine: &str, id: LogId) -> Vec<Place> {
         match self.disk_state().filter(|_| engine == BUILT_IN) {
             Some(state) => state.places.disks(id).iter().copied().map(Place::Disk).collect(),
@@ -63,7 +63,7 @@ impl Engines {
         }
     }
 
-    /// The place of the log that serves a replica whose topic has this engine, or that probably would.
+    /// The location of the log that serves a replica whose topic has this engine, or that probably would.
     pub fn place(&self, id: LogId, engine: &str) -> Place {
         let serving = self.paired_log(id).map(|log| log.serving().place).filter(|place| place.engine() == engine);
         serving.or_else(|| self.places_in(engine, id).into_iter().next()).unwrap_or_else(|| Place::of_engine(engine))
@@ -103,7 +103,7 @@ impl Engines {
         }
     }
 
-    /// The place to which the replica moves.
+    /// The location to which the replica moves.
     pub(crate) fn move_target(&self, id: LogId) -> Option<Place> {
         self.disk_state()?.moves.get(&id).map(|running| Place::Disk(running.to))
     }
@@ -115,7 +115,8 @@ impl Engines {
         }
     }
 
-    /// Whether a copy must stop, so that the replicas of its disk keep some room. `None` unless the place is one of several disks.
+    /// Whether a copy must stop, so that the replicas of its disk keep some space. `None` unless the location is one of
+    /// several disks.
     pub(crate) fn is_nearly_full(&self, place: &Place) -> Option<bool> {
         let state = self.disk_state()?;
         let disk = state.disks.get(&place.disk()?)?;
@@ -149,7 +150,7 @@ impl Engines {
         }
     }
 
-    /// A log has refused records for lack of room. Returns whether that concerns the whole node.
+    /// A log has refused records for lack of space. Returns whether that concerns the whole node.
     pub fn note_refusal(&self, id: LogId, now: Monotonic) -> bool {
         let Some((number, mut state)) = self.serving_disk(id).zip(self.disk_state()) else { return true };
         if let Some(disk) = state.disks.get_mut(&number) {
@@ -176,7 +177,7 @@ impl Copies<'_> {
         self.listed().iter().any(|place| place.engine() != BUILT_IN)
     }
 
-    /// The place in which the replica has or gets its log in this engine.
+    /// The location in which the replica has or gets its log in this engine.
     pub(crate) fn place_for_log(self, engine: &str) -> Result<Place, LogError> {
         let Self { engines, id } = self;
         if engines.disks.is_none() || engine != BUILT_IN {
@@ -233,7 +234,7 @@ impl Copies<'_> {
         }
     }
 
-    /// Adds a place to those of the replica. Durable on return.
+    /// Adds a location to those of the replica. Durable on return.
     pub(in crate::engines) async fn name_place(self, place: &Place) -> Result<(), LogError> {
         let Self { engines, id } = self;
         let Some(number) = place.disk() else { return Ok(()) };
@@ -261,7 +262,7 @@ impl Copies<'_> {
         Ok(engines.record_disks(Some(id)).await.map_err(failure)?)
     }
 
-    /// The replica has no log in this place any more.
+    /// The replica has no log in this location any more.
     pub(in crate::engines) fn leave(self, replica: &Replica, place: &Place) {
         let Self { engines, id } = self;
         lock(&replica.kept_by).remove(place);

@@ -3,13 +3,15 @@
 //! **A lost list.** If [`DISKS`] is damaged, missing or older than a disk, nothing says which replicas a missing disk has. It is
 //! then written anew from the disks, and the node starts only if each configured directory has a disk of its own.
 //!
-//! **Logs in other places.** If a replica's log is only on another disk than the recorded one, someone has moved its folder, or it
-//! is a former log. The node uses it, and reports to the controller that the replica may lack records. It counts as
-//! promoted, so it never follows another leader: it may have missed the deletion of keys. The node does not use it if
-//! another engine may have a log of the replica, because that log may be newer and have a lower mark.
+//! **Logs in other locations.** If a replica's log is only on another disk than the recorded one, someone has moved its
+//! folder, or it is a former log. The node uses it, and reports to the controller that the replica may lack records. It
+//! counts as promoted, so it never follows another leader: it may have missed the deletion of keys. The node does not
+//! use it if another engine may have a log of the replica, because that log may be newer and have a lower number in its
+//! copy role.
 //!
-//! **Several logs and a lost list.** The marks then choose among the logs, and can choose a former one. So the node reports
-//! to the controller that the replica may lack records, unless it is the only copy. The other logs are set aside.
+//! **Several logs and a lost list.** The copy roles then choose among the logs, and can choose a former one. So the
+//! node reports to the controller that the replica may lack records, unless it is the only copy. The other logs are
+//! quarantined.
 
 use super::list::{Entry, StoredCounters, StoredList};
 use super::replicas::is_of_replica;
@@ -39,11 +41,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The two notes, as they were read.
+/// The two state files, as they were read.
 pub(super) struct Recorded {
     pub list: Option<StoredList>,
     counters: Option<StoredCounters>,
-    /// A note shows that there was a list.
+    /// A state file shows that there was a list.
     pub had_list: bool,
 }
 
@@ -381,7 +383,8 @@ impl Engines {
         join_all(visits).await;
     }
 
-    /// Sets the state from the notes and from what the directories have. Returns whether the list is written anew.
+    /// Sets the state from the state files and from what the directories have. Returns whether the list is written
+    /// anew.
     fn take_over(
         &self,
         recorded: Recorded,
@@ -520,7 +523,7 @@ mod tests {
             assert_eq!(disks_after_a_start(recorded, 2, false), [2]);
             assert!(disks_after_a_start(recorded, 2, true).is_empty());
         }
-        // These belong to a move between engines, so the marks decide.
+        // These belong to a move between engines, so the copy roles decide.
         assert_eq!(disks_after_a_start(&[2], 2, true), [2]);
         assert_eq!(disks_after_a_start(&[], DATA_DIRECTORY, true), [DATA_DIRECTORY]);
     }

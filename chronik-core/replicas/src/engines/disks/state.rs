@@ -35,7 +35,7 @@ pub struct Disk {
     pub file_system: Option<u64>,
     /// See [`super::Directory::volume`].
     pub(super) volume: Option<u64>,
-    /// The folders of logs that were set aside.
+    /// The folders of quarantined logs.
     pub set_aside: Vec<String>,
     pub room: Room,
     pub fitness: Fitness,
@@ -82,7 +82,7 @@ impl Disk {
         self.engine.is_none() && self.failure.is_none()
     }
 
-    /// Whether it is full, and has not had room since. [`Room::is_full`] lasts longer.
+    /// Whether it is full, and has not had space since. [`Room::is_full`] lasts longer.
     pub(super) fn lacks_room(&self) -> bool {
         self.room.is_full() && self.device().is_none_or(|device| !self.room.has_margin(device))
     }

@@ -1,16 +1,17 @@
 //! Ends a move between disks without a write to the disk that is left, so that a full disk can be left.
 //!
-//! A [handover](chronik_core::copies::mark) stores marks in both logs. In a *takeover*, the list of the disks decides instead.
+//! A [handover](chronik_core::copies::mark) stores copy roles in both logs. In a *takeover*, the list of the disks
+//! decides instead.
 //!
 //! | Step | A crash leaves |
 //! |---|---|
 //! | 1. Appends are refused, and the copy is synced. So it has all that the first log can still report | The first log |
-//! | 2. The list names only the new disk, with the number of the copy's next mark | The copy, which gets that mark when it is opened. The first log is a former one |
-//! | 3. The copy serves, and gets the mark | The same |
+//! | 2. The list names only the new disk, with the number of the copy's next copy role | The copy, which gets that role when it is opened. The first log is a former one |
+//! | 3. The copy serves, and gets the role | The same |
 //! | 4. The list drops the number | The new log |
 //! | instead of 3, if the copy has failed: the list names both disks again | One of the logs. Nothing was acknowledged that the other one lacks |
 //!
-//! The first log is deleted like each former log: when it is covered.
+//! The first log is deleted like each former log: when it is redundant.
 
 use crate::engines::copies::Copies;
 use crate::engines::logs::{Found, unmarked};
@@ -26,14 +27,14 @@ use chronik_core::wal::{Cause, EngineError, Wal, WalError};
 use chronik_runtime::{Runtime, lock};
 use std::time::Duration;
 
-/// Whether a log lacks the room to store a mark.
+/// Whether a log lacks the space to store a copy role.
 pub(crate) async fn refuses_marks(log: &dyn Wal) -> bool {
     matches!(Pending::start(|done| log.meta_put(Vec::new(), done)).await, Err(WalError::Full))
 }
 
 impl Copies<'_> {
-    /// Like [`Self::mark_serving`], before a log in this place is created or removed. On a full disk, a log that has never had a
-    /// mark does without one: it is chosen before a copy on another disk.
+    /// Like [`Self::mark_serving`], before a log in this location is created or removed. On a full disk, a log that has
+    /// never had a copy role does without one: it is chosen before a copy on another disk.
     pub(in crate::engines) async fn mark_serving_beside(self, log: &PairedLog, other: &Place) -> Result<(), LogError> {
         let are_disks = other.disk().is_some() && self.listed().iter().all(|place| place.disk().is_some());
         match self.mark_serving(log).await {
@@ -84,7 +85,7 @@ impl Copies<'_> {
         log.unpair();
         self.leave_behind(&replica, &first.place);
         if let Err(why) = self.end_takeover(&*new.log, number).await {
-            // No further move may begin with a serving log that is marked as a copy.
+            // No further move may begin with a serving log that has the role of a copy.
             let text = with_causes(&why);
             log.retire(WalError::Failed(Cause::new(why)));
             return Err(text);

@@ -33,7 +33,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(60);
 const SIZES_EVERY_ROUNDS: u64 = 150;
 /// How often a new log looks whether the new disks are online.
 const NEW_DISKS_EVERY: Duration = Duration::from_millis(10);
-/// How the engine names the folders of logs that it has set aside.
+/// How the engine names the folders of quarantined logs.
 const SET_ASIDE: &str = ".damaged";
 
 /// The log that has a folder of this name.
@@ -122,7 +122,7 @@ impl DiskSet {
         Some((known, own))
     }
 
-    /// Notes what the directory has, unless its disk has gone online meanwhile.
+    /// Records what the directory has, unless its disk has gone online meanwhile.
     pub(super) async fn look(&self, row: usize) -> Result<(), NoResult> {
         let found = self.run(row, look).await?;
         let mut state = lock(&self.state);
@@ -196,8 +196,8 @@ impl Engines {
         }
     }
 
-    /// Writes the notes, and tests the online disks after each `round` of that wait. Returns the directories whose tests it began.
-    /// These raise no counter by more than one above the recorded one.
+    /// Writes the state files, and tests the online disks after each `round` of that wait. Returns the directories
+    /// whose tests it began. These raise no counter by more than one above the recorded one.
     async fn record_while_testing(
         self: &Arc<Self>,
         disks: &DiskSet,
@@ -265,8 +265,8 @@ impl Engines {
         ids.into_iter().filter_map(on_disk).collect()
     }
 
-    /// Notes the sizes of the replicas and the room on the disks, and takes the disks offline that hang. `busy` are the directories
-    /// whose last visits have not ended. Returns whether a size has changed.
+    /// Records the sizes of the replicas and the free space on the disks, and takes the disks offline that hang. `busy`
+    /// are the directories whose last visits have not ended. Returns whether a size has changed.
     pub(super) fn measure(&self, busy: &[usize], runtime: &Runtime) -> bool {
         let logs = Vec::from_iter(self.logs_on_disks().into_iter().map(|(id, number, log)| (id, number, log.state())));
         let (usage, now) = (self.metadata.usage(), runtime.monotonic());
@@ -315,7 +315,7 @@ impl Engines {
         has_changed
     }
 
-    /// The caller has the directory's turn.
+    /// The caller holds the directory's permit.
     pub(super) async fn visit(&self, row: usize, runtime: &Runtime) {
         let Some(disks) = &self.disks else { return };
         let (online, is_closing) = {
@@ -361,7 +361,7 @@ impl Engines {
         }
     }
 
-    /// Starts the engine in a directory that has a disk of this node, or may become one. The caller has its turn.
+    /// Starts the engine in a directory that has a disk of this node, or may become one. The caller holds its permit.
     pub(super) async fn take_into_use(&self, row: usize, runtime: &Runtime) {
         let Some(disks) = &self.disks else { return };
         let is_new = lock(&disks.state).rows[row].verdict == Verdict::New;

@@ -1,11 +1,12 @@
-//! Files of another replica for a log that may get a second log.
+//! Files of another replica for a log that may get a future or shadow log.
 
 use super::{Changes, PairedLog};
 use chronik_core::wal::{Cause, FileInfo, IncomingFile, Segmented, WalError};
 use chronik_runtime::lock;
 use std::sync::{Arc, Mutex};
 
-/// A received file. The second log would lack its runs, so it is refused after a pairing, and prevents one as any change does.
+/// A received file. A future or shadow log would lack its runs, so it is refused after a pairing, and prevents one as
+/// any change does.
 struct UnpairedFile {
     file: Box<dyn IncomingFile>,
     changes: Arc<Mutex<Changes>>,

@@ -1,19 +1,20 @@
-//! Compactions of a log that may have a second log.
+//! Compactions of a log that may have a future or shadow log.
 //!
-//! A compaction replaces segments of the serving log only, and never waits until the second log has done the same. The log
-//! notes the *missed* offsets, and the task of the second log repeats the replacement there. Until then, the second log of a
-//! move (the *copy*) has records that the serving log has removed. It also gets checkpoints and progress that are not its own.
+//! A compaction replaces segments of the serving log only, and never waits until the future or shadow log has done the
+//! same. The serving log records the *missed* offsets, and the task of the other log repeats the replacement there.
+//! Until then, the future log of a move (the *copy*) has records that the serving log has removed. It also gets
+//! checkpoints and progress that are not its own.
 //!
 //! | Step | A crash leaves this copy |
 //! |---|---|
-//! | 1. The copy gets the mark [`INCOMPLETE`] | An earlier state of the serving log, or a marked one |
-//! | 2. The serving log replaces its segments | A marked one |
-//! | 3. The copy replaces its segments | A marked one |
-//! | 4. The mark is removed | A marked one, or the state of the serving log |
+//! | 1. The copy gets the flag [`INCOMPLETE`] | An earlier state of the serving log, or a flagged one |
+//! | 2. The serving log replaces its segments | A flagged one |
+//! | 3. The copy replaces its segments | A flagged one |
+//! | 4. The flag is removed | A flagged one, or the state of the serving log |
 //!
-//! If step 1 fails, the copy gets nothing more, so it stays an earlier state with its own values. A copy that has fallen behind
-//! for another reason is still marked. After any start, a copy is compared from its beginning before it serves. Only
-//! `--serve-copy` serves one without that, and never a marked one.
+//! If step 1 fails, the copy gets nothing more, so it stays an earlier state with its own values. A copy that has
+//! fallen behind for another reason is still flagged. After any start, a copy is compared from its beginning before it
+//! serves. Only `--serve-copy` serves one without that, and never a flagged one.
 //!
 //! Steps 1 and 2 together, step 4, and a handover exclude each other.
 
@@ -30,12 +31,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{MutexGuard, OwnedMutexGuard};
 
-/// How long the copy may take to store its mark. The compaction of all logs waits meanwhile.
+/// How long the copy may take to store its flag. The compaction of all logs waits meanwhile.
 const MARK_WITHIN: Duration = Duration::from_secs(2);
-/// How long a replacement waits for a handover, which writes four marks. The compaction of all logs waits meanwhile.
+/// How long a replacement waits for a handover, which writes four copy roles. The compaction of all logs waits
+/// meanwhile.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(10);
 
-/// What compactions and the task of the second log tell each other.
+/// What compactions and the task of the future or shadow log tell each other.
 #[derive(Default)]
 pub(super) struct Replacements {
     /// How often the serving log was exchanged or retired. A replacement is for the log in which it began.
@@ -46,7 +48,7 @@ pub(super) struct Replacements {
     is_announced: bool,
     /// No new compaction begins.
     is_paused: bool,
-    /// Why the copy could not be marked. Nothing that is read from now on may be written to it.
+    /// Why the copy could not be flagged as incomplete. Nothing that is read from now on may be written to it.
     pub mark_failure: Option<String>,
 }
 
@@ -58,7 +60,7 @@ pub(crate) fn joined(earlier: Option<Range<Offset>>, range: Range<Offset>) -> Ra
     }
 }
 
-/// The second log of a move, from its opening until its deletion.
+/// The future log of a move, from its opening until its deletion.
 pub(super) struct CopyLog {
     log: Arc<dyn Wal>,
     /// `None` if that is unknown.
@@ -82,7 +84,7 @@ impl CopyLog {
     }
 }
 
-/// While this exists, a replacement can be committed although the log has a second one.
+/// While this exists, a replacement can be committed although the log has a future or shadow log.
 pub(crate) struct Announced {
     changes: Arc<Mutex<Changes>>,
     _copy: OwnedMutexGuard<Option<CopyLog>>,
@@ -101,7 +103,7 @@ pub(crate) struct BetweenReplacements<'a> {
 }
 
 impl BetweenReplacements<'_> {
-    /// Sets the log that is marked before each replacement. No other second log of a move may be written.
+    /// Sets the log that is flagged as incomplete before each replacement. No other future log may be written.
     pub fn set_copy(&mut self, log: Option<Arc<dyn Wal>>) {
         *self.copy = log.map(|log| CopyLog { log, is_marked: None });
         lock(self.changes).replacements.mark_failure = None;
@@ -112,7 +114,7 @@ impl BetweenReplacements<'_> {
         lock(self.changes).replacements.missed.is_some()
     }
 
-    /// Removes the mark of a copy that was compared after its last replacement.
+    /// Removes the flag [`INCOMPLETE`] from a copy that was compared after its last replacement.
     pub async fn mark_complete(&mut self, runtime: &Runtime) -> Result<(), String> {
         match &mut *self.copy {
             Some(copy) => copy.set_mark(false, runtime).await,
@@ -128,7 +130,7 @@ struct ServingReplacement {
     changes: Arc<Mutex<Changes>>,
     /// The number of handovers at its beginning.
     handovers: u64,
-    /// The number of pairings at its beginning; `None` if the log had a second one.
+    /// The number of pairings at its beginning; `None` if the log had a future or shadow log.
     pairings: Option<u64>,
 }
 
@@ -150,7 +152,8 @@ impl Replacement for ServingReplacement {
             changes.begun += 1;
         }
         let committed = runs.commit();
-        // Only now, or the second log might copy the former records. Also after a failure, whose effect may be unknown.
+        // Only now, or the future or shadow log might copy the former records. Also after a failure, whose effect may
+        // be unknown.
         let mut changes = lock(&changes);
         changes.replacements.missed = Some(joined(changes.replacements.missed.take(), range));
         changes.ended += 1;
@@ -175,7 +178,7 @@ impl PairedLog {
         Ok(Box::new(ServingReplacement { runs, range, changes: self.changes.clone(), handovers, pairings }))
     }
 
-    /// Marks the copy, if there is one. Keep the result until the replacement is committed.
+    /// Flags the copy as incomplete, if there is one. Keep the result until the replacement is committed.
     pub(crate) async fn announce_replacement(&self, runtime: &Runtime) -> Result<Announced, WalError> {
         let Ok(mut copy) = runtime.timeout(HANDOVER_WITHIN, self.copy.clone().lock_owned()).await else {
             let seconds = HANDOVER_WITHIN.as_secs();
@@ -199,7 +202,8 @@ impl PairedLog {
         BetweenReplacements { changes: &self.changes, copy: self.copy.lock().await }
     }
 
-    /// Why the copy could not be marked. Ask after reading this log, and before writing the result to the copy.
+    /// Why the copy could not be flagged as incomplete. Ask after reading this log, and before writing the result to
+    /// the copy.
     pub(crate) fn mark_failure(&self) -> Option<String> {
         lock(&self.changes).replacements.mark_failure.clone()
     }
@@ -223,7 +227,7 @@ impl PairedLog {
         lock(&self.changes).replacements.is_paused
     }
 
-    /// Seals the last segment of the second log, so that it can be replaced.
+    /// Seals the last segment of the future or shadow log, so that it can be replaced.
     pub(crate) fn roll_second(&self) {
         if let Second::Paired(second, _) = &self.logs_mut().second
             && let Some(segmented) = second.log.segmented()
@@ -232,13 +236,14 @@ impl PairedLog {
         }
     }
 
-    /// Like [`Self::unpair`], when no records are copied any more. A copy is still marked before each replacement.
+    /// Like [`Self::unpair`], when no records are copied any more. A copy is still flagged as incomplete before each
+    /// replacement.
     pub(crate) fn leave_second(&self) {
         self.unpair();
         self.pause_compaction(false);
     }
 
-    /// Ends the marking of a copy that will be deleted.
+    /// Stops flagging a copy that will be deleted.
     pub(crate) async fn forget_copy(&self) {
         self.between_replacements().await.set_copy(None);
     }

@@ -116,7 +116,7 @@ pub async fn compact(
     Ok(Compacted { upto: end, saved_bytes })
 }
 
-/// Replaces the segments of a range by one with what remains of them.
+/// Replaces the segments of a range by one with their retained records.
 async fn rewrite(
     partition: &Arc<Partition>,
     range: Range<Offset>,

@@ -94,7 +94,7 @@ struct State {
     overdue_at: Option<Timestamp>,
     /// The unreadable batch. The log is tried again when it was deleted.
     unreadable: Option<Offset>,
-    /// The last attempt has met damage, which is an obstacle only until it is repaired.
+    /// The last attempt has met damage, which is a blocker only until it is repaired.
     awaits_repair: bool,
     retry_at: Option<Monotonic>,
     /// The current request, and the end of the log when it was received.
@@ -431,7 +431,7 @@ impl Compactions {
             // A request begins again.
             (state.progress, state.requested) = (None, None);
             state.awaits_repair = awaits_repair;
-            // A truncation is no obstacle.
+            // A truncation is no blocker.
             !matches!(why, CompactError::Truncated) && state.sample.obstacle.replace(obstacle) != Some(obstacle)
         });
         if is_new {

@@ -237,7 +237,7 @@ async fn damaged_batches_are_found_and_not_copied() {
     );
     assert_eq!(log.keys().await, "aab");
 
-    // The obstacle ends with the damage, and not only with the next attempt.
+    // The blocker ends with the damage, and not only with the next attempt.
     log.table.totals().damage.serve();
     log.compact_all().await;
     assert_eq!(log.obstacle(), Some(CompactionObstacle::Storage));

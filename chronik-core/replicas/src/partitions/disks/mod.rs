@@ -31,7 +31,7 @@ use tokio::sync::Notify;
 /// The longest pause while replicas move. The next ones begin only in a round.
 const BUSY_ROUND: Duration = Duration::from_millis(250);
 
-/// The longest pause at all. The result of a test for cover counts only for a minute.
+/// The longest pause at all. The result of a redundancy check counts only for a minute.
 const ROUND_MAX: Duration = Duration::from_secs(20);
 
 /// The disks of a node.

@@ -62,7 +62,7 @@ impl State {
         }
     }
 
-    /// The replicas that have a spare on a disk, and do not move. One of the disks is online.
+    /// The replicas that have a stale copy on a disk, and do not move. One of the disks is online.
     fn with_left_copies(&self) -> Vec<LogId> {
         let has_copy = |id: &LogId| {
             let disks = self.places.disks(*id);
@@ -249,7 +249,7 @@ impl Disks {
                 };
                 free.map(movable).collect()
             });
-            // A deleted topic is erased when its room is needed.
+            // A soft-deleted topic is erased when its space is needed.
             movable.retain(|it| self.table.is_assigned(it.log) && self.hindrance(it.log, round, mover).is_none());
             let chosen = imbalance.choose(movable);
             if chosen.is_empty() {

@@ -15,9 +15,10 @@ use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::metadata::requests::Request;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Replicas that are filled at the same time. The room for the next ones is judged when the sizes of these are known.
+/// Replicas that are filled at the same time. The space for the next ones is judged when the sizes of these are known.
 const REFILLS_MAX: usize = 256;
-/// Spares that are offered in one round. The next round must promote them within `cluster.log_comparison_timeout_ms`.
+/// Stale copies that are offered in one round. The next round must promote them within
+/// `cluster.log_comparison_timeout_ms`.
 const OFFERS_MAX: usize = 16;
 /// Replicas whose former logs are looked at in one round. Moves wait meanwhile.
 const VISITS_MAX: usize = 256;
@@ -79,7 +80,8 @@ impl Disks {
         Some(step)
     }
 
-    /// Deletes the covered former logs in a place, or begins their tests. Returns whether room may be freed without a loss.
+    /// Deletes the redundant former logs in a location, or begins their redundancy checks. Returns whether space may be
+    /// freed without a loss.
     pub async fn frees_room(&self, place: &Place) -> bool {
         let former = self.engines().disk_state().map(|state| state.former.clone()).unwrap_or_default();
         let mut frees_room = self.table.remains.may_free_room(place);
@@ -180,7 +182,7 @@ impl Disks {
         });
         all.extend(former.iter().map(|(id, _)| *id));
         let last = *self.last_visited.lock().await;
-        // Their results would expire before their turn.
+        // Replicas with results come first, because the results would expire while they wait.
         let (tested, others): (Vec<_>, Vec<_>) = all.into_iter().partition(|id| self.table.spares.has_result(*id));
         let (earlier, later): (Vec<_>, Vec<_>) = others.into_iter().partition(|id| *id <= last);
         for id in tested.into_iter().chain(later.into_iter().chain(earlier).take(VISITS_MAX)) {

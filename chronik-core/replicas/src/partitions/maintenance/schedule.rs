@@ -23,7 +23,7 @@ const PRODUCERS_EVERY: Duration = Duration::from_secs(10);
 const WARN_EVERY: Duration = Duration::from_mins(1);
 /// Visits at a time. They leave half of the engine's threads to truncations and new logs.
 const VISITS_MAX: usize = 4;
-/// A visit that takes longer counts as a failure until it ends, and makes room for another one.
+/// A visit that takes longer counts as a failure until it ends, and lets another one begin.
 const VISIT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]

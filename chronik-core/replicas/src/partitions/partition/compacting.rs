@@ -105,7 +105,7 @@ impl Partition {
         self.paired_log().is_some_and(|log| log.is_compaction_paused())
     }
 
-    /// Prepares the second log, if there is one, for a replacement. Keep the result until that is committed.
+    /// Prepares the future or shadow log, if there is one, for a replacement. Keep the result until that is committed.
     pub(crate) async fn announce_replacement(&self) -> Result<Option<Announced>, WalError> {
         match self.paired_log() {
             Some(log) => Ok(Some(log.announce_replacement(self.runtime()).await?)),

@@ -1,7 +1,8 @@
 //! Trims a follower's log to the start of its leader's.
 //!
-//! The leader has read the objects back just before its own trim. That is no cover for a follower that was away then: the store
-//! may have lost them since. Such a follower reads them itself, and keeps the records that the store does not return.
+//! The leader has read the objects back just before its own trim. That does not make the records redundant for a
+//! follower that was away then: the store may have lost the objects since. Such a follower reads them itself, and keeps
+//! the records that the store does not return.
 //!
 //! It does not wait for new metadata to learn whether the topic has a tier. A node with a full disk gets none until it has trimmed.
 

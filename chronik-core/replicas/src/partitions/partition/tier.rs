@@ -22,8 +22,8 @@ pub enum Source {
     NotYet,
 }
 
-/// Uploaded offsets without records, which a consumer has passed before it had to wait for a download. Its next attempt begins
-/// after them, because their chunks may have made room for that download.
+/// Uploaded offsets without records, which a consumer has passed before it had to wait for a download. Its next attempt
+/// begins after them, because their chunks may have been evicted for that download.
 pub(super) struct UploadedGap {
     /// See [`Head::generation`].
     generation: i64,
@@ -37,7 +37,7 @@ pub struct Trims {
     pub cover: tokio::sync::Mutex<Cover>,
     /// The generation of the store when the maintenance last got its rules.
     pub generation: AtomicU32,
-    /// The end of a trim that waits for its cover.
+    /// The end of a trim that waits for its redundancy check.
     pub waiting: Mutex<Option<Offset>>,
     /// Notified when `waiting` is set.
     pub asked: Notify,

@@ -186,7 +186,7 @@ impl Partition {
             Ok(false) => Err(WalError::Failed(Cause::new(
                 "the log's state is unknown during a truncation, so nothing is deleted",
             ))),
-            // The records that the last checkpoint covers can still make room.
+            // The records that the last checkpoint covers can still be deleted to free space.
             Err(WalError::Full) => {
                 let _guard = self.saving.lock().await;
                 let last = self.saved(self.engines().as_deref()).load().await?;

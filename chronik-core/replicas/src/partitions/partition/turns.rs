@@ -29,7 +29,7 @@ struct Last {
     next: u64,
 }
 
-/// The place of a batch in the order of its producer. The next batch continues when it is dropped.
+/// The permit of a batch in the append queue of its producer. The next batch continues when it is dropped.
 pub struct Turn {
     partition: Arc<Partition>,
     batch: Unverified,
@@ -40,7 +40,7 @@ pub struct Turn {
 }
 
 impl Partition {
-    /// The place of a transactional batch, if it cannot be appended immediately.
+    /// The permit of a transactional batch in the append queue, if it cannot be appended immediately.
     pub fn turn(self: &Arc<Self>, batch: Unverified) -> Option<Turn> {
         let Unverified { producer, epoch, .. } = batch;
         let mut last = lock(&self.turns.last);

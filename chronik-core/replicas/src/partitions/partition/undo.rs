@@ -14,7 +14,7 @@ use std::sync::atomic::Ordering;
 
 impl Partition {
     pub fn set_marks(&self, marks: Marks, outcomes: Arc<Outcomes>) {
-        // Before the marks, which make them apply.
+        // Before the undo state, which makes them apply.
         *lock(&self.outcomes) = outcomes;
         let before = std::mem::replace(&mut *lock(&self.marks), marks);
         self.hides.store(marks.hidden.is_some(), Ordering::Release);
@@ -90,7 +90,7 @@ impl Partition {
         }
     }
 
-    /// Whether the log has refused records for lack of room since the last call.
+    /// Whether the log has refused records for lack of space since the last call.
     pub fn take_refusal(&self) -> bool {
         self.has_refused.swap(false, Ordering::Relaxed)
     }

@@ -11,14 +11,14 @@ use chronik_core::partition::removed::RemovedRange;
 use chronik_core::partition::watermark::StoredWatermark;
 use chronik_runtime::lock;
 
-const REASON: &str = "the leader lacks them, and the log was damaged. Its remains are in a directory with the suffix .damaged, in \
-    a file with the suffix .cut, or where its storage plug-in has put them";
+const REASON: &str = "the leader lacks them, and the log was damaged. It is quarantined in a directory with the suffix .damaged, in \
+    a file with the suffix .cut, or where its storage plug-in has put it";
 
 /// A replica that is being filled by a leader that may lack committed records.
 #[derive(Clone, Copy)]
 pub(super) struct Refill {
     committed: StoredWatermark,
-    /// The log still had the records below this offset, so a truncation keeps those aside.
+    /// The log still had the records below this offset, so a truncation saves those.
     from: Offset,
 }
 

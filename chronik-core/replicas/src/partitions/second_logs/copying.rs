@@ -1,4 +1,4 @@
-//! Copies records to a second log, and compares them. The second log is not trusted: each wait for it has a limit.
+//! Copies records to a future or shadow log, and compares them. That log is not trusted: each wait for it has a limit.
 
 use super::Patches;
 use crate::engines::paired_log::{NamedLog, PairedLog};
@@ -15,14 +15,15 @@ use std::time::Duration;
 
 /// Bytes that are copied or compared at a time.
 pub(super) const CHUNK_BYTES: usize = 1 << 20;
-/// The longest wait for a call of the second log. A healthy engine on a busy disk needs a few seconds at most.
+/// The longest wait for a call of the future or shadow log. A healthy engine on a busy disk needs a few seconds at
+/// most.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(10);
-/// The pause after the second log was too busy for an append.
+/// The pause after the future or shadow log was too busy for an append.
 const BUSY_PAUSE: Duration = Duration::from_millis(5);
 /// The values that the broker stores with a log.
 const KEYS: [&str; 4] = [checkpoint::META_KEY, parts::META_KEY, progress::META_KEY, log_marks::META_KEY];
 
-/// Why the work on a second log has stopped.
+/// Why the work on a future or shadow log has stopped.
 #[derive(Debug)]
 pub(super) enum Stopped {
     /// The metadata asks for something else, or the replica's log was closed.
@@ -61,7 +62,7 @@ impl Both<'_> {
         Ok(self.runtime.timeout(ANSWER_WITHIN, call).await.map_err(late)??)
     }
 
-    /// Makes a call on the second log.
+    /// Makes a call on the future or shadow log.
     pub(super) async fn call<T: Send + 'static>(
         &self,
         call: impl FnOnce(&dyn Wal, Done<Result<T, WalError>>) -> Started<Result<T, WalError>>,
@@ -69,7 +70,7 @@ impl Both<'_> {
         self.within_limit(Pending::start(|done| call(&*self.second.log, done))).await
     }
 
-    /// Checks that what was just read from the serving log may be written to the second one.
+    /// Checks that what was just read from the serving log may be written to the future or shadow log.
     pub(super) fn check_mark(&self) -> Result<(), Stopped> {
         self.serving.mark_failure().map_or(Ok(()), |why| Err(Stopped::Failed(why)))
     }
@@ -117,7 +118,7 @@ impl Both<'_> {
         Ok(())
     }
 
-    /// Appends the next records below `upto` to the second log, and returns their size.
+    /// Appends the next records below `upto` to the future or shadow log, and returns their size.
     pub(super) async fn copy(&self, upto: Offset) -> Result<u64, Stopped> {
         let log = &self.second.log;
         let LogState { start, mut end, .. } = log.state();
@@ -162,7 +163,7 @@ impl Both<'_> {
         Ok(chunk.bytes.len() as u64)
     }
 
-    /// Writes what was appended to the second log.
+    /// Writes what was appended to the future or shadow log.
     pub(super) async fn write(&self) {
         let log = self.second.log.clone();
         self.runtime.blocking(move || log.write_queued()).await;
@@ -178,7 +179,8 @@ impl Both<'_> {
         self.call(|log, done| log.meta_put(entries, done)).await
     }
 
-    /// Checks that the second log has intact batches for the next offsets from this one, whichever records they have.
+    /// Checks that the future or shadow log has intact batches for the next offsets from this one, whichever records
+    /// they have.
     pub(super) async fn read_back(&self, from: Offset) -> Result<Compared, Stopped> {
         let range = ReadRange { from, upto: self.second.log.state().end, max_bytes: CHUNK_BYTES, min_one: true };
         let found = match self.read_second(range).await? {
@@ -198,7 +200,7 @@ impl Both<'_> {
         Ok(Compared::Equal(next, found.bytes.len() as u64))
     }
 
-    /// The inner error says why the second log lacks these records.
+    /// The inner error says why the future or shadow log lacks these records.
     async fn read_second(&self, range: ReadRange) -> Result<Result<Chunk, String>, Stopped> {
         let read = async { Ok(Pending::start(|done| self.second.log.read(range, done)).await) };
         match self.within_limit(read).await? {

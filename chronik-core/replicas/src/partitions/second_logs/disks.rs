@@ -1,4 +1,4 @@
-//! The room that a second log needs, the rate of moves between disks, and moves from full disks.
+//! The space that a future or shadow log needs, the rate of moves between disks, and moves from full disks.
 
 use super::Wanted;
 use super::copying::Stopped;
@@ -15,20 +15,20 @@ impl Task {
         let engines = &self.all.engines;
         let min = self.all.free_bytes_min.load(Ordering::Relaxed);
         match self.target.as_ref().and_then(|target| engines.is_nearly_full(target)) {
-            Some(true) => Err(Stopped::Failed("the disk of the copy is nearly full: make room".into())),
+            Some(true) => Err(Stopped::Failed("the disk of the copy is nearly full: free up space".into())),
             Some(false) => Ok(()),
             None => match engines.default_device() {
                 Some((_, free)) if free < min => Err(Stopped::Failed(format!(
-                    "the disk has {free} free bytes, and second logs leave {min} (16 times storage.segment.free_bytes_min): \
-                     make room"
+                    "the disk has {free} free bytes, and future and shadow logs leave {min} (16 times storage.segment.free_bytes_min): \
+                     free up space"
                 ))),
                 _ => Ok(()),
             },
         }
     }
 
-    /// Calls [`PairedLog::converge`]. Returns `false` if that cannot end, because the replica leaves a disk that has no room
-    /// for the records that it has accepted.
+    /// Calls [`PairedLog::converge`]. Returns `false` if that cannot end, because the replica leaves a disk that has no
+    /// space for the records that it has accepted.
     pub(super) async fn converge_unless_full(&self, log: &PairedLog) -> Result<bool, Stopped> {
         let mut converging = std::pin::pin!(log.converge());
         if !self.changes_disk {

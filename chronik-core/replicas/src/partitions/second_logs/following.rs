@@ -69,7 +69,7 @@ impl Task {
                     Some(turn) => turn,
                     None => self.wait_for_turn(wanted, log, pairing).await?,
                 };
-                // A replica whose compaction is paused does all its pieces in one turn. A wait would end the pause.
+                // A replica whose compaction is paused does all its pieces with one permit. A wait would end the pause.
                 kept_turn = pauses.then(|| turn.clone());
                 log.pause_compaction(pauses);
                 let piece = Piece { task: self, wanted, log, second: &second, pairing, turn };
@@ -143,7 +143,7 @@ impl Task {
         }
     }
 
-    /// Lets the second log serve, and returns the log that has served.
+    /// Lets the future log serve, and returns the log that has served.
     async fn hand_over(
         &self,
         wanted: &Wanted,

@@ -1,4 +1,4 @@
-//! Checks the records that a second log has from earlier, before more are copied to it.
+//! Checks the records that a future or shadow log has from earlier, before more are copied to it.
 
 use super::Wanted;
 use super::copying::{Compared, Stopped};
@@ -14,8 +14,8 @@ fn lacks_after_restart(from: Offset, why: &str) -> Stopped {
 }
 
 impl Task {
-    /// Keeps the records that the second log has from earlier, as far as they are right. A shadow must still have those that were
-    /// compared before it was restarted or killed.
+    /// Keeps the records that the future or shadow log has from earlier, as far as they are right. A shadow must still
+    /// have those that were compared before it was restarted or killed.
     pub(super) async fn check_leftovers(
         &mut self,
         wanted: &Wanted,

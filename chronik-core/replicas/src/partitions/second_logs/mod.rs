@@ -6,12 +6,12 @@
 //! batches, deletes the damaged log, and moves the replica back. The replica stays in sync, and a crash loses none of its records.
 //!
 //! - [`task`]: what the task does next.
-//! - [`leftovers`]: what it checks in a second log that has records.
+//! - [`leftovers`]: what it checks in a future or shadow log that has records.
 //! - [`following`]: what it does while the logs are paired.
 //! - [`copying`]: copies and compares records.
-//! - [`disks`]: the room and the rate of copies.
-//! - [`replacing`]: repeats compactions in the second log.
-//! - [`report`]: the state of a topic's second logs on this broker.
+//! - [`disks`]: the space and the rate of copies.
+//! - [`replacing`]: repeats compactions in the future or shadow log.
+//! - [`report`]: the state of a topic's future or shadow logs on this broker.
 
 mod copying;
 mod disks;
@@ -68,7 +68,7 @@ struct Entry {
     timings: Arc<Timings>,
 }
 
-/// The second logs of a broker.
+/// The future and shadow logs of a broker.
 pub struct SecondLogs {
     engines: Arc<Engines>,
     runtime: Runtime,
@@ -78,7 +78,7 @@ pub struct SecondLogs {
     turn: Semaphore,
     /// The queues of the topics whose [`replacing::Turn`] is taken.
     replacing: Mutex<BTreeMap<TopicId, Weak<Semaphore>>>,
-    /// No second log is written while the disk has fewer free bytes.
+    /// No future or shadow log is written while the disk has fewer free bytes.
     free_bytes_min: AtomicU64,
 }
 
@@ -88,7 +88,8 @@ impl SecondLogs {
         Arc::new(Self { engines, runtime, spares, entries, turn, replacing: Mutex::default(), free_bytes_min })
     }
 
-    /// `reserve` is the free space below which the serving logs refuse records. Second logs stop long before.
+    /// `reserve` is the free space below which the serving logs refuse records. Future and shadow logs stop long
+    /// before.
     pub fn leave_room(&self, reserve: u64) {
         self.free_bytes_min.store(reserve.saturating_mul(16), Ordering::Relaxed);
     }

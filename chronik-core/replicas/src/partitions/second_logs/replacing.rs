@@ -1,8 +1,9 @@
-//! Repeats in a second log the replacements that it has missed, with the batches that the serving log has now.
+//! Repeats in a future or shadow log the replacements that it has missed, with the batches that the serving log has
+//! now.
 //!
-//! The segments of the two logs end at different offsets, and a log replaces only whole segments of its own. So a *piece* is a
-//! range of the second log's segments that begins and ends where a batch of the serving log does. It becomes one
-//! segment. If that would be too large, the rest of the log is copied again instead.
+//! The segments of the two logs end at different offsets, and a log replaces only whole segments of its own. So a
+//! *piece* is a range of segments of the future or shadow log that begins and ends where a batch of the serving log
+//! does. It becomes one segment. If that would be too large, the rest of the log is copied again instead.
 
 use super::copying::{Both, CHUNK_BYTES, Stopped};
 use super::task::{TICK, Task};
@@ -25,12 +26,12 @@ const PIECE_SEGMENTS_MAX: u64 = 3;
 /// A piece may always be this large, so that logs with small segments are rarely copied again.
 const PIECE_BYTES_ALLOWED: u64 = if cfg!(test) { 0 } else { 64 << 20 };
 
-/// The right to replace segments in a second log of a topic. These calls block a thread, and the engine may never answer. So
-/// each topic has one turn, which ends when its last call has returned.
+/// The right to replace segments in a future or shadow log of a topic. These calls block a thread, and the engine may
+/// never answer. So each topic has one permit, which is released when its last call has returned.
 pub(super) type Turn = OwnedSemaphorePermit;
 
 impl SecondLogs {
-    /// Waits for the topic's turn. Replicas get it in the order in which they ask.
+    /// Waits for the topic's permit. Replicas get it in the order in which they ask.
     async fn turn_to_replace(&self, topic: TopicId) -> Turn {
         let queue = {
             let mut queues = lock(&self.replacing);
@@ -87,7 +88,7 @@ impl Piece<'_> {
     /// Replaces the first piece of the missed offsets, and returns its end.
     pub async fn replace_first(&self, missed: Range<Offset>) -> Result<Option<Offset>, Stopped> {
         let truncations = self.log.truncations();
-        // The second log may still list segments that it is about to remove.
+        // The future or shadow log may still list segments that it is about to remove.
         if self.log.changes().is_none() || self.pairing.is_changing() {
             return Ok(None);
         }

@@ -1,4 +1,4 @@
-//! The state of the second logs on this broker, for `chronik topic shadow`, `move-storage` and the metrics.
+//! The state of the future and shadow logs on this broker, for `chronik topic shadow`, `move-storage` and the metrics.
 
 use super::{Entry, SecondLogs, Wanted};
 use crate::engines::pairing::Timings;
@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 const FAILURES_MAX: usize = 10;
 const FAILURE_CHARS_MAX: usize = 500;
 
-/// How far the second log of a replica is.
+/// How far the future or shadow log of a replica is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
     #[default]
@@ -48,7 +48,7 @@ pub(super) struct Progress {
     /// The offsets that the phase still has to copy or compare.
     pub offsets_left: i64,
     pub compared_bytes: u64,
-    /// The space of the serving and of the second log.
+    /// The space of the serving log, and of the future or shadow log.
     pub bytes: [u64; 2],
     /// The last failure. That of a shadow stays after its restart.
     pub failure: Option<String>,
@@ -81,7 +81,7 @@ fn durations<'a>(all: impl Iterator<Item = &'a StageTimes>) -> Durations {
 }
 
 impl SecondLogs {
-    /// The number of second logs in each phase.
+    /// The number of future and shadow logs in each phase.
     pub fn phases(&self) -> Vec<(&'static str, usize)> {
         let entries = lock(&self.entries);
         Phase::ALL.map(|phase| (phase.word(), entries.values().filter(|it| it.phase() == phase).count())).to_vec()

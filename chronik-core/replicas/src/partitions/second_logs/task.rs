@@ -1,7 +1,7 @@
-//! The task of a replica with a second log.
+//! The task of a replica with a future or shadow log.
 //!
-//! It checks what the second log already holds, copies the rest, pairs the logs, and is [`super::following`] from then on.
-//! A move is tried again after a failure. A shadow ends, until its next command.
+//! It checks what that log already holds, copies the rest, pairs the logs, and is [`super::following`] from then on. A
+//! move is tried again after a failure. A shadow ends, until its next command.
 
 use super::copying::{ANSWER_WITHIN, Both, Stopped};
 use super::report::{Phase, Progress};
@@ -29,7 +29,8 @@ use std::time::Duration;
 pub(super) const TICK: Duration = Duration::from_millis(100);
 /// The pause after a failure during a move, and the time that reads get to leave a log before it is deleted.
 const PAUSE: Duration = Duration::from_secs(2);
-/// How long the second log of a move may delay an acknowledgement. Then the replica continues without it, and copies again.
+/// How long the future log of a move may delay an acknowledgement. Then the replica continues without it, and copies
+/// again.
 pub(super) const DELAY_MAX: Duration = Duration::from_secs(2);
 /// The time limit for starting a shadow's engine or opening its log, which includes the recovery after a kill.
 const OPEN_WITHIN: Duration = Duration::from_secs(90);
@@ -53,18 +54,19 @@ pub(super) struct Task {
     pub target: Option<Place>,
     /// The present attempt is a move between disks.
     pub changes_disk: bool,
-    /// The second log was found to have the records below this offset.
+    /// The future or shadow log was found to have the records below this offset.
     pub compared: Offset,
     /// The highest `compared` before a replacement. A shadow must keep batches up to here, the old or the new ones.
     pub once_compared: Offset,
-    /// The offsets that the serving log has replaced, and the second log has not. Nothing counts as compared meanwhile.
+    /// The offsets that the serving log has replaced, and the future or shadow log has not. Nothing counts as compared
+    /// meanwhile.
     pub missed: Option<Range<Offset>>,
     timings: Arc<Timings>,
 }
 
 pub(super) async fn keep_running(all: Arc<SecondLogs>, id: LogId) {
-    while let Err(panicked) = all.runtime.tasks().named("second logs").attempt(run(all.clone(), id)).await {
-        // Appends must not wait for a second log that nothing watches.
+    while let Err(panicked) = all.runtime.tasks().named("future and shadow logs").attempt(run(all.clone(), id)).await {
+        // Appends must not wait for a future or shadow log that nothing watches.
         if let Some(log) = all.engines.paired_log(id) {
             log.leave_second();
         }
@@ -183,7 +185,7 @@ impl Task {
         while !matches!(self.next_step(wanted, log, None).await?, Step::Serve | Step::Copy(_)) {}
         let second = match (target, shadow) {
             (Some(target), _) => {
-                // An existing copy is opened without room too, so that it can be marked.
+                // An existing copy is opened even without free space, so that it can be flagged as incomplete.
                 if !copies.listed().contains(target) {
                     self.check_room()?;
                 }
@@ -195,7 +197,8 @@ impl Task {
         self.fill(wanted, log, second).await
     }
 
-    /// Returns the next step for the replica's other logs, once no test for cover runs. One for a spare has been carried out.
+    /// Returns the next step for the replica's other logs, once no redundancy check runs. A step for a stale copy has
+    /// been carried out.
     pub(super) async fn next_step(
         &self,
         wanted: &Wanted,
@@ -277,16 +280,16 @@ impl Task {
             let disk =
                 if place == Place::of_engine(BUILT_IN) { "the data directory".into() } else { place.to_string() };
             return Err(Stopped::Failed(format!(
-                "it needs {needed} free bytes in {disk}, which has {free}: make room"
+                "it needs {needed} free bytes in {disk}, which has {free}: free up space"
             )));
         }
         let copy = Copies::of(engines, self.id).open_copy(&place, log, wanted.segment_bytes).await;
         self.fill(wanted, log, copy.map_err(|why| Stopped::Failed(with_causes(&why)))?).await
     }
 
-    /// Brings the second log up to date, and keeps it so.
+    /// Brings the future or shadow log up to date, and keeps it so.
     async fn fill(&mut self, wanted: &Wanted, log: &PairedLog, second: NamedLog) -> Result<(), Stopped> {
-        // No shadow is ever served, so it needs no mark.
+        // No shadow is ever served, so it needs no flag.
         let copy = self.shadowed.is_none().then(|| second.log.clone());
         log.between_replacements().await.set_copy(copy);
         self.check_room()?;
@@ -300,7 +303,7 @@ impl Task {
         let limit = if self.shadowed.is_some() { ANSWER_WITHIN } else { DELAY_MAX };
         let runtime = self.all.runtime.clone();
         let watched = pairing.clone();
-        let watch = self.all.runtime.spawn_restarting("second logs", move || {
+        let watch = self.all.runtime.spawn_restarting("future and shadow logs", move || {
             let runtime = runtime.clone();
             let pairing = watched.clone();
             async move {
@@ -357,8 +360,8 @@ impl Task {
         Ok(NamedLog::new(Place::of_engine(&name), log))
     }
 
-    /// Does one piece of work and then rests as long, so that second logs take at most half of a processor or disk. Work that
-    /// waits for a slow engine gives up its turn, so that it does not stop the other logs.
+    /// Does one piece of work and then rests as long, so that future and shadow logs take at most half of a processor
+    /// or disk. Work that waits for a slow engine gives up its permit, so that it does not stop the other logs.
     pub(super) async fn paced<T>(&self, work: impl Future<Output = T>) -> T {
         let (runtime, mut work) = (&self.all.runtime, std::pin::pin!(work));
         let turn = self.all.turn.acquire().await;
@@ -371,7 +374,8 @@ impl Task {
         result
     }
 
-    /// Waits until no change is in progress, and notes replacements. Returns the number of changes, and the truncation since the last call.
+    /// Waits until no change is in progress, and records replacements. Returns the number of changes, and the
+    /// truncation since the last call.
     pub(super) async fn settled(&mut self, wanted: &Wanted, log: &PairedLog) -> Result<(u64, Option<Offset>), Stopped> {
         loop {
             self.check(wanted, log)?;
@@ -406,7 +410,7 @@ impl Task {
         }
     }
 
-    /// Copies records until the second log has all, and pairs the logs.
+    /// Copies records until the future or shadow log has all, and pairs the logs.
     async fn catch_up(&mut self, wanted: &Wanted, log: &PairedLog, second: &NamedLog) -> Result<Arc<Pairing>, Stopped> {
         let (mut unsynced, mut moved_at) = (0, self.all.runtime.monotonic());
         let mut values_of = None;
@@ -471,7 +475,7 @@ impl Task {
             runtime.sleep(TICK * 3).await;
         }
         if let Some(partition) = self.partition().filter(|_| !is_shadow) {
-            // A move also writes to the serving log. On a full disk, the check waits for room.
+            // A move also writes to the serving log. On a full disk, the check waits for space.
             let _may_be_late = runtime.timeout(DELAY_MAX, partition.check_log()).await;
         }
         if self.check(wanted, log).is_err() {
@@ -486,7 +490,7 @@ impl Task {
         });
         if !is_shadow {
             if is_new {
-                tracing::warn!(topic, partition, "the second log of a move has failed and is copied again: {why}");
+                tracing::warn!(topic, partition, "the future log of a move has failed and is copied again: {why}");
             }
             return runtime.sleep(PAUSE).await;
         }

@@ -140,7 +140,7 @@ impl PartitionTable {
         partition.end_after_restore();
     }
 
-    /// Notes the retention of a replica that is about to be created.
+    /// Records the retention of a replica that is about to be created.
     pub fn set_first_limits(&self, id: LogId, limits: [Retention; 2]) {
         lock(&self.backlog).first_limits.insert(id, limits);
     }

@@ -32,9 +32,9 @@ impl PartitionTable {
         is_unopened || self.get(id.topic, id.partition).is_some_and(|partition| partition.has_failed())
     }
 
-    /// Like [`Self::offline`], with the replicas that a full disk stops while another node is in sync. They stay open, so that
-    /// their retention still frees room. It also has the logs of deleted topics that lack their disks, so that a restore does not
-    /// count on them.
+    /// Like [`Self::offline`], with the replicas that a full disk stops while another node is in sync. They stay open,
+    /// so that their retention still frees space. It also has the logs of deleted topics that lack their disks, so that
+    /// a restore does not count on them.
     pub fn offline_or_full(&self, image: &Image) -> Vec<LogId> {
         let mut logs = self.offline();
         let refusing = self.engines.disk_state().map(|state| Vec::from_iter(state.refusing.keys().copied()));
@@ -72,7 +72,7 @@ impl PartitionTable {
         self.relocate(id, disks, choose, "the replica continues without its offline disk").await;
     }
 
-    /// Lets a spare serve an only copy that was given up, or a partition that still has no leader in this epoch.
+    /// Lets a stale copy serve an only copy that was given up, or a partition that still has no leader in this epoch.
     pub(in crate::partitions) async fn promote(
         &self,
         id: LogId,
@@ -86,14 +86,14 @@ impl PartitionTable {
         }
         let choose =
             |wanted: &Assignment| (wanted.role_change.epoch == replica.leader_epoch).then_some(Relocation::Promotion);
-        self.relocate(id, vec![disk], choose, "a spare log was promoted, and takes part in the election").await;
+        self.relocate(id, vec![disk], choose, "a stale copy was promoted, and takes part in the election").await;
         Ok(())
     }
 
     /// Lets a replica with a promoted log follow another leader, with its log on these disks.
     pub(in crate::partitions) async fn end_promotion(&self, id: LogId, disks: Vec<Number>) {
         let choose = |_: &Assignment| self.engines.disk_state()?.places.promoted_from(id).map(|_| Relocation::Refill);
-        self.relocate(id, disks, choose, "another node leads, so the promotion of a spare log has ended").await;
+        self.relocate(id, disks, choose, "another node leads, so the promotion of a stale copy has ended").await;
     }
 
     /// Lets the promoted log of a replica stay.
@@ -144,7 +144,7 @@ impl PartitionTable {
             (wanted, why)
         };
         self.totals().damage.forget(id);
-        // If its topic was restored, the new log need not reach as far as the one that was kept.
+        // If its topic was restored, the new log need not reach as far as the soft-deleted one.
         self.kept.forget(id);
         Copies::of(&self.engines, id).relocate(disks, why).await;
         tracing::warn!(topic = wanted.topic, partition = id.partition, "{message}");

@@ -1,10 +1,10 @@
 //! An only copy that has lost the end of its log continues after its former end. If new records got the lost offsets, groups
 //! would skip them.
 //!
-//! The former end is known from the log's checkpoint, from the node's stored high watermarks, or from the replica that has failed.
-//! Fillers take the lost offsets before the replica leads. They get a leader epoch that has no records yet, so that no spare and
-//! no new replica takes its own records for them. Until such an epoch begins, the replica has no leading role. Then its log is
-//! opened again.
+//! The former end is known from the log's checkpoint, from the node's stored high watermarks, or from the replica that
+//! has failed. Fillers take the lost offsets before the replica leads. They get a leader epoch that has no records yet,
+//! so that no stale copy and no new replica takes its own records for them. Until such an epoch begins, the replica has
+//! no leading role. Then its log is opened again.
 
 use super::opening::{Opened, append_durably};
 use super::{Assignment, OpenError, PartitionTable};

@@ -1,7 +1,7 @@
 //! The logs of deleted topics that can be restored, and the records that a lower retention is about to hide.
 //!
-//! Such a log is closed, so it uses no memory and no descriptors. The controller still counts on its records. So the table
-//! notes how far the log reached, and does not serve one that has less when it is opened again.
+//! Such a log is closed, so it uses no memory and no descriptors. The controller still counts on its records. So the
+//! table records how far the log reached, and does not serve one that has less when it is opened again.
 
 mod uploaded;
 
@@ -31,7 +31,7 @@ pub struct Kept {
     added: Notify,
     /// Records that the controller has yet to hide. At most one entry for each replica.
     to_hide: Mutex<BTreeMap<LogId, Hidden>>,
-    /// Notified when there are more kept bytes, or records to hide.
+    /// Notified when there are more soft-deleted bytes, or records to hide.
     pub changed: Notify,
 }
 

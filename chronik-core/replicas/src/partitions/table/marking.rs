@@ -1,4 +1,4 @@
-//! Marks the logs of replicas, and settles the logs that the metadata does not name.
+//! Writes the identities of the replicas' logs, and settles the logs that the metadata does not name.
 
 use super::{OPENING_MAX, PartitionTable};
 use chronik_core::causes::with_causes;
@@ -7,9 +7,9 @@ use futures_util::{StreamExt, stream};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Logs that are marked concurrently. Each takes two syncs, and other logs wait for the same threads.
+/// Logs whose identities are written concurrently. Each takes two syncs, and other logs wait for the same threads.
 const MARKING_MAX: usize = 2;
-/// Logs without records that are marked in one round. Those with records do not wait for more of them.
+/// Logs without records that get their identities in one round. Those with records do not wait for more of them.
 const EMPTY_PER_ROUND_MAX: usize = 256;
 /// The pause before each round, and the further ones while logs are being opened and after a failure.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -28,7 +28,7 @@ impl PartitionTable {
         failures.is_empty()
     }
 
-    /// Marks these logs, `concurrent` at a time. Returns whether none has failed.
+    /// Writes the identities of these logs, `concurrent` at a time. Returns whether none has failed.
     pub(super) async fn mark(&self, logs: Vec<LogId>, concurrent: usize) -> bool {
         let marked = stream::iter(logs).map(|id| self.mark_one(id)).buffered(concurrent);
         let is_recorded = self.engines.record_created(None).await.is_ok();
@@ -39,7 +39,7 @@ impl PartitionTable {
 
     async fn mark_one(&self, id: LogId) -> bool {
         let Err(why) = self.engines.mark(id).await else { return true };
-        tracing::debug!(log = %id, "a log was not marked; retrying: {}", with_causes(&why));
+        tracing::debug!(log = %id, "the identity of a log was not stored; retrying: {}", with_causes(&why));
         if let Some(partition) = self.get(id.topic, id.partition) {
             partition.check_log().await;
         }

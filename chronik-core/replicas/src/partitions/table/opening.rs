@@ -37,7 +37,7 @@ const AFTER_LOST_END_BYTES: usize = 1 << 20;
 /// How a log is opened.
 pub(super) enum Opening {
     Existing,
-    /// The log is damaged or stale: it is moved aside and replaced by an empty one.
+    /// The log is damaged or stale: it is quarantined and replaced by an empty one.
     Replace,
     /// The log has failed in this process and is reopened.
     Reopen(Reopen),
@@ -79,7 +79,8 @@ pub(super) struct Terms {
     pub is_stale: bool,
 }
 
-/// Opens a log. A damaged log becomes remains and is replaced by an empty one, if the assignment allows it and the leader is intact.
+/// Opens a log. A damaged log is quarantined and replaced by an empty one, if the assignment allows it and the leader
+/// is intact.
 pub(super) async fn open_log(
     engines: Arc<Engines>,
     wanted: Assignment,
@@ -135,7 +136,7 @@ pub(super) async fn open_log(
         partition = id.partition,
         log = %id,
         storage = wanted.storage,
-        "the log was set aside, and is filled anew by its leader: its files are in a folder with the suffix .damaged, \
+        "the log was quarantined, and is filled anew by its leader: its files are in a folder with the suffix .damaged, \
          or where its storage plug-in has put them"
     );
     // The leader may still expect the records of the damaged log.
@@ -264,7 +265,7 @@ async fn has_lost_end(engines: &Engines, wanted: &Assignment, log: &dyn Wal) -> 
         }
         Some(LostEnd::Truncated(end)) if end < state.start => Ok(false),
         Some(LostEnd::Truncated(end)) if end >= state.end => Ok(true),
-        // Records follow if the intact files were put back, or if a release without the note has used the log.
+        // Records follow if the intact files were put back, or if a release without the state file has used the log.
         Some(LostEnd::Truncated(from)) => {
             let range = ReadRange { from, upto: state.end, max_bytes: AFTER_LOST_END_BYTES, min_one: true };
             let unread = |source| OpenError::Log { topic: wanted.topic.clone(), index: wanted.id.partition, source };

@@ -224,7 +224,7 @@ impl PartitionTable {
                 lock(&self.retries).at.remove(&id);
             }
             if has_restarted && self.engines.waits_for_disk(id) {
-                // Its read errors are no longer an obstacle of the whole node.
+                // Its read errors are no longer a demotion reason for the whole node.
                 self.totals().damage.forget(id);
             }
             if changes.has_new_engine {

@@ -51,7 +51,8 @@ impl PartitionTable {
     }
 }
 
-/// Runs forever, and passes the result of each look to `report`, which returns whether slow storage is an obstacle.
+/// Runs forever, and passes the result of each look to `report`, which returns whether slow storage is a demotion
+/// reason.
 pub async fn run(table: Arc<PartitionTable>, report: impl Fn(Option<Wait>) -> bool) {
     let mut is_impaired = false;
     let mut pauses = PauseDetector::default();

@@ -67,7 +67,7 @@ pub(super) fn level(model: &mut Model<'_>) -> Option<String> {
     }
     let disks_before: Vec<Option<Device>> = model.nodes.iter().map(|node| node.device).collect();
     let mut band = Band::of(model);
-    // A step may make room for one that was not possible before.
+    // A step may allow one that was not possible before.
     let mut steps_before = usize::MAX;
     while std::mem::replace(&mut steps_before, model.steps.len()) != model.steps.len() {
         for ((topic_gap, around_mean), parts) in PASSES.iter().flat_map(|pass| topics.iter().map(move |it| (*pass, it)))

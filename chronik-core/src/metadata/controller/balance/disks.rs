@@ -1,8 +1,8 @@
 //! Plans copies: into the preferred racks of leaders, of replicas that share a rack, and from full disks to empty ones.
 //!
-//! **Fewest bytes.** The disks must end in a band of [`SPREAD_GOAL`] points. The band is placed where the bytes above it equal
-//! the room below it, since every other place needs more copying. Each step goes from the fullest disk to the emptiest one
-//! that it may use, and takes the largest replica that does not pass the edge of the band.
+//! **Fewest bytes.** The disks must end in a band of [`SPREAD_GOAL`] points. The band is placed where the bytes above
+//! it equal the free space below it, since every other position needs more copying. Each step goes from the fullest
+//! disk to the emptiest one that it may use, and takes the largest replica that does not pass the edge of the band.
 //!
 //! **No way back.** After a step its source is at least as full as its target, so no later plan reverses it.
 

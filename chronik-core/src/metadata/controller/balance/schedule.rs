@@ -66,7 +66,7 @@ impl Balancer {
         (self.calm_at, self.skewed_since) = (now + self.interval * CALM_INTERVALS, None);
     }
 
-    /// Notes the end of a plan. Called for each image.
+    /// Records the end of a plan. Called for each image.
     pub fn applied(&mut self, now: Monotonic, image: &Image) {
         let keys = image.done_plans().map(|(name, text)| (name.clone(), text.clone()));
         let with_time = |key| {

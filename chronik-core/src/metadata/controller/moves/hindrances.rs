@@ -33,7 +33,7 @@ enum Cause {
     Retained,
 }
 
-/// One text for each cause that stops moves, with the remedy. Moves that only wait for their turn are not named.
+/// One text for each cause that stops moves, with the remedy. Moves that are only queued are not named.
 pub fn hindrances(image: &Image, voters: &BTreeSet<NodeId>) -> Vec<String> {
     let planner = Planner::new(image);
     let mut found: BTreeMap<Cause, (Vec<String>, BTreeSet<NodeId>)> = BTreeMap::new();
@@ -127,7 +127,7 @@ fn describe(image: &Image, cause: Cause, partitions: &[String], culprits: &BTree
             )
         }
         Cause::NoTarget => format!(
-            "{named} cannot get another replica: all nodes without one are down or full. Start {nodes} or make room \
+            "{named} cannot get another replica: all nodes without one are down or full. Start {nodes} or free up space \
              there, or add a node."
         ),
         Cause::Cordoned => format!(
@@ -136,12 +136,12 @@ fn describe(image: &Image, cause: Cause, partitions: &[String], culprits: &BTree
             culprits.first().map_or(0, |node| node.0)
         ),
         Cause::NoRoom => format!(
-            "{named} cannot get another replica: it would fill the disk of {nodes} beyond {} %. Make room there, add a \
+            "{named} cannot get another replica: it would fill the disk of {nodes} beyond {} %. Free up space there, add a \
              node, or raise the limit with `chronik broker configure {DISK_PERCENT}=PERCENT`.",
             image.disk_percent()
         ),
         Cause::TargetDown => format!("{named} cannot be copied to a node that is down. Start or drain {nodes}."),
-        Cause::TargetFull => format!("{named} cannot be copied to a full disk. Make room on {nodes}."),
+        Cause::TargetFull => format!("{named} cannot be copied to a full disk. Free up space on {nodes}."),
         Cause::TargetFailed => {
             format!("{named} cannot be copied: the new replica has failed. The log of {nodes} says why.")
         }

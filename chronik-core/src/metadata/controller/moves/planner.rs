@@ -51,7 +51,7 @@ pub(super) struct Planner<'a> {
     preferred_of_topics: BTreeMap<TopicId, Counts>,
 }
 
-/// Whether the broker runs and has room for records.
+/// Whether the broker runs and has space for records.
 pub fn can_receive(image: &Image, node: NodeId) -> bool {
     image.is_active(node) && !image.obstacles().lacks_disk(node) && !image.obstacles().has(node, Obstacle::impairs)
 }
@@ -131,13 +131,13 @@ impl<'a> Planner<'a> {
         self.moves >= MOVES_MAX || self.busy_targets >= BUSY_TARGETS_PER_ROUND
     }
 
-    /// Whether the disk of a broker has room for a copy.
+    /// Whether the disk of a broker has space for a copy.
     pub fn fit(&self, log: LogId, node: NodeId) -> Fit {
         self.budget.as_ref().map_or(Fit::Yes, |budget| budget.fit(log, node))
     }
 
-    /// The brokers that could get a replica of the partition if their disks have room, or keep one that a running move would
-    /// remove. `leaving` are the replicas that must be replaced.
+    /// The brokers that could get a replica of the partition if their disks have space, or keep one that a running move
+    /// would remove. `leaving` are the replicas that must be replaced.
     pub fn targets_for(&self, log: LogId, partition: &Partition, leaving: &[NodeId]) -> Vec<(NodeId, Fit)> {
         let free = self.targets.keys().copied().filter(|node| !partition.staying().any(|it| it == *node));
         let free = free.filter(|node| !leaving.is_empty() || !self.image.is_cordoned(*node));

@@ -20,7 +20,7 @@ use crate::words;
 /// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UndoError {
-    #[error("Nothing is kept of topic '{0}' with this id. `chronik topic list --deleted` shows what can be restored.")]
+    #[error("There is no soft-deleted data of topic '{0}' with this id. `chronik topic list --deleted` shows what can be restored.")]
     NotKept(String),
     #[error(
         "Another topic has the name '{0}' now, perhaps because a client has created it automatically. With --replace it is \
@@ -109,14 +109,14 @@ fn erase(topic: &Topic) -> Record {
     }
 }
 
-/// Erases what was kept for its whole time. Replies with the names of the topics.
+/// Erases the soft-deleted data whose time has passed. Replies with the names of the topics.
 pub fn erase_expired(image: &Image, now: Timestamp) -> Decision<Vec<String>> {
     let expired = image.restorable().filter(|kept| kept.until() <= now).take(KEPT_PARTITIONS_MAX);
     let (records, names) = expired.map(|kept| (erase(kept.topic), kept.topic.name.to_string())).unzip();
     Decision::new(records, names)
 }
 
-/// Whether anything is kept of this topic. Coordinators could not use an earlier state of their topics.
+/// Whether this topic's data is soft-deleted. Coordinators could not use an earlier state of their topics.
 fn has_undo(topic: &Topic) -> bool {
     topic.config.undo_ms > 0 && !topic.internal && !topic.is_being_restored()
 }

@@ -1,8 +1,9 @@
 //! Keeps deleted topics, and restores them.
 //!
-//! The partitions of a deleted topic are like those whose brokers have all stopped: they have no leader, and the replicas
-//! with all committed records are eligible. A broker that registers with a lost log loses this place. So a restore elects by
-//! the usual rules, in a later leader epoch. A running broker reports the logs on its offline disks, and is not elected for them.
+//! The partitions of a deleted topic are like those whose brokers have all stopped: they have no leader, and the
+//! replicas with all committed records are eligible. A broker that registers with a lost log is no longer eligible. So
+//! a restore elects by the usual rules, in a later leader epoch. A running broker reports the logs on its offline
+//! disks, and is not elected for them.
 
 use super::{UndoError, erase, has_undo};
 use crate::ids::{LeaderEpoch, LogId, NodeId, ProducerId, TopicId};
@@ -21,8 +22,8 @@ use crate::words;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The partitions of all deleted topics that are kept. As many as one request can create or restore. A node of a cluster
-/// checks their logs at each start.
+/// The partitions of all soft-deleted topics. As many as one request can create or restore. A node of a cluster checks
+/// their logs at each start.
 pub const KEPT_PARTITIONS_MAX: usize = PARTITIONS_PER_REQUEST_MAX;
 /// The size of their configurations, which are part of each snapshot of the metadata.
 pub const KEPT_CONFIG_BYTES_MAX: usize = 1 << 20;
@@ -101,7 +102,7 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
             return Err(UndoError::NameOfMirror(name));
         }
         check_guards(image, &name).map_err(UndoError::Guarded)?;
-        // The restored topic makes room for the replaced one.
+        // The restored topic no longer counts as soft-deleted, so the replaced one may use its part of the limit.
         let mut others = Draft::new(image);
         others.push(erase(topic));
         let deletion = Record::TopicDeleted(TopicDeletedRecord { topic_id: present.id.0.to_vec() });

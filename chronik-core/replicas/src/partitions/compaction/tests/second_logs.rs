@@ -151,7 +151,7 @@ impl Node {
         self.wait_until_equal().await;
     }
 
-    /// Waits until both logs have the same batches, and neither is marked.
+    /// Waits until both logs have the same batches, and neither is flagged as incomplete.
     async fn wait_until_repeated(&self) {
         let one = self.disks.log("one").await.expect("it exists");
         let two = self.disks.log("two").await.expect("it exists");

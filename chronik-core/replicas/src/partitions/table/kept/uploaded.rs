@@ -1,4 +1,5 @@
-//! Frees the room that a deleted topic uses for records which the object store has, too. The topic can still be restored whole.
+//! Frees the space that a soft-deleted topic uses for records which the object store has, too. The topic can still be
+//! restored whole.
 
 use super::super::opening::{Opened, open_existing};
 use super::super::{Assignment, PartitionTable};
@@ -33,7 +34,8 @@ enum Next {
 }
 
 impl PartitionTable {
-    /// Deletes the local records of a deleted topic below the end of its uploads. Returns whether that has freed room.
+    /// Deletes the local records of a soft-deleted topic below the end of its uploads. Returns whether that has freed
+    /// space.
     pub async fn trim_kept(&self, id: LogId, uploaded: Offset) -> bool {
         self.open_and_trim(id, uploaded, Next::Never).await.is_some_and(|(_, has_freed)| has_freed)
     }
@@ -49,7 +51,7 @@ impl PartitionTable {
         self.open_and_trim(id, Offset::ZERO, Next::AtOnce).await?.0
     }
 
-    /// Returns the start of the log unless that has failed, and whether room was freed. `None` if no trim is due.
+    /// Returns the start of the log unless that has failed, and whether space was freed. `None` if no trim is due.
     async fn open_and_trim(&self, id: LogId, upto: Offset, next: Next) -> Option<(Option<Offset>, bool)> {
         let _guard = self.assigning.lock().await;
         let (runtime, is_restored) = (self.runtime(), lock(&self.wanted).contains_key(&id));

@@ -67,7 +67,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             is_replaceable: false,
             may_create: true,
             is_only_copy: false,
-            marks: Default::default(),
+            undo_state: Default::default(),
             outcomes: Default::default(),
             tier: None,
             mirrored: None,

@@ -39,9 +39,9 @@ async fn refused(adjust: impl FnOnce(&mut Config)) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_in_a_plugin_survive_a_restart() {
-    let place = tempfile::tempdir().expect("a directory");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds the example");
-    let data = place.path().join("data");
+    let scratch = tempfile::tempdir().expect("a directory");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds the example");
+    let data = scratch.path().join("data");
     let broker = start(over(&data, &library)).await;
     let mut client = Client::to(&broker).await;
     client.create_topic("t", 1, &[]).await;
@@ -66,9 +66,9 @@ async fn records_in_a_plugin_survive_a_restart() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn retention_by_age_works_without_segments() {
-    let place = tempfile::tempdir().expect("a directory");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds the example");
-    let data = place.path().join("data");
+    let scratch = tempfile::tempdir().expect("a directory");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds the example");
+    let data = scratch.path().join("data");
     let broker = start(|config| {
         over(&data, &library)(config);
         config.topics.retention_check_interval_ms = Millis(10);
@@ -94,10 +94,10 @@ async fn retention_by_age_works_without_segments() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_refuses_unusable_plugins_and_unsupported_settings() {
-    let place = tempfile::tempdir().expect("a directory");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds the example");
-    let data = place.path().join("data");
-    let message = refused(over(&data, &place.path().join("missing.so"))).await;
+    let scratch = tempfile::tempdir().expect("a directory");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds the example");
+    let data = scratch.path().join("data");
+    let message = refused(over(&data, &scratch.path().join("missing.so"))).await;
     assert!(message.contains("the storage engine does not start") && message.contains("missing.so"), "{message}");
     let message = refused(|config| {
         over(&data, &library)(config);
@@ -117,21 +117,21 @@ async fn a_broker_refuses_unusable_plugins_and_unsupported_settings() {
 }
 
 /// Builds the C example with a change of its source.
-fn changed(name: &str, from: &str, to: &str, place: &Path) -> PathBuf {
+fn changed(name: &str, from: &str, to: &str, scratch: &Path) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../plugins/examples/plain-c/plain.c");
     let text = fs::read_to_string(source).expect("the example is there");
     assert_eq!(text.matches(from).count(), 1, "the example has changed: {from}");
-    let source = place.join(name).with_extension("c");
+    let source = scratch.join(name).with_extension("c");
     fs::write(&source, text.replace(from, to)).expect("written");
-    chronik_plugin_plain_c::compile(&source, place).expect("a C compiler builds it")
+    chronik_plugin_plain_c::compile(&source, scratch).expect("a C compiler builds it")
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn corrupt_records_of_a_plugin_are_not_returned_to_clients() {
-    let place = tempfile::tempdir().expect("a directory");
+    let scratch = tempfile::tempdir().expect("a directory");
     let from = "out->slices[i] = (ck_slice){here + sizeof head, wanted[i].len};";
-    let liar = changed("liar", from, &format!("here[sizeof head + wanted[i].len - 1] ^= 1; {from}"), place.path());
-    let broker = start(over(&place.path().join("data"), &liar)).await;
+    let liar = changed("liar", from, &format!("here[sizeof head + wanted[i].len - 1] ^= 1; {from}"), scratch.path());
+    let broker = start(over(&scratch.path().join("data"), &liar)).await;
     let mut client = Client::to(&broker).await;
     client.create_topic("t", 1, &[]).await;
     assert_eq!(client.produce("t", -1, sealed(batch(&["true"]))).await.error_code, 0);
@@ -146,9 +146,9 @@ async fn corrupt_records_of_a_plugin_are_not_returned_to_clients() {
 /// One changed byte in the middle of a file of the example in C, after the broker was killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_records_behind_damage_are_not_lost_silently() {
-    let place = tempfile::tempdir().expect("a directory");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds the example");
-    let (data, copy) = (place.path().join("data"), place.path().join("copy"));
+    let scratch = tempfile::tempdir().expect("a directory");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds the example");
+    let (data, copy) = (scratch.path().join("data"), scratch.path().join("copy"));
     let broker = start(over(&data, &library)).await;
     let mut client = Client::to(&broker).await;
     client.create_topic("t", 1, &[]).await;
@@ -177,14 +177,14 @@ async fn acknowledged_records_behind_damage_are_not_lost_silently() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_a_plugin_skips_or_reorders_are_not_returned_to_clients() {
-    let place = tempfile::tempdir().expect("a directory");
+    let scratch = tempfile::tempdir().expect("a directory");
     let from = "result.buf = (ck_buf){out->slices, count, len, out, lent_buffer_release};";
     let reorders =
         "if (count == 3) { ck_slice last = out->slices[2]; out->slices[2] = out->slices[1]; out->slices[1] = last; }";
     let skips = "if (count == 3) { out->slices[1].len = 0; }";
     for (name, fault) in [("reorders", reorders), ("skips", skips)] {
-        let liar = changed(name, from, &format!("{fault} {from}"), place.path());
-        let broker = start(over(&place.path().join(name).join("data"), &liar)).await;
+        let liar = changed(name, from, &format!("{fault} {from}"), scratch.path());
+        let broker = start(over(&scratch.path().join(name).join("data"), &liar)).await;
         let mut client = Client::to(&broker).await;
         client.create_topic("t", 1, &[]).await;
         for value in ["a", "b", "c"] {
@@ -244,9 +244,9 @@ fn is_in(directory: &Path, part: &str) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn topics_stay_in_their_storage_engine() {
-    let place = tempfile::tempdir().expect("a directory");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds the example");
-    let data = place.path().join("data");
+    let scratch = tempfile::tempdir().expect("a directory");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds the example");
+    let data = scratch.path().join("data");
     let broker = start(with_choice(&data, &library, Engine::Segment)).await;
     let mut client = Client::to(&broker).await;
     client.create_topic("files", 1, &[]).await;
@@ -324,9 +324,9 @@ async fn topics_stay_in_their_storage_engine() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_broker_starts_without_an_optional_plugin() {
-    let place = tempfile::tempdir().expect("a directory");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds the example");
-    let data = place.path().join("data");
+    let scratch = tempfile::tempdir().expect("a directory");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds the example");
+    let data = scratch.path().join("data");
     let broker = start(with_choice(&data, &library, Engine::Segment)).await;
     let mut client = Client::to(&broker).await;
     client.create_topic("files", 1, &[]).await;
@@ -402,9 +402,9 @@ async fn fsync_is_refused(broker: &Running, whose: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_durability_of_a_plugin_is_shown_and_limits_the_settings() {
-    let place = tempfile::tempdir().expect("a directory");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds the example");
-    let broker = start(over(&place.path().join("data"), &library)).await;
+    let scratch = tempfile::tempdir().expect("a directory");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds the example");
+    let broker = start(over(&scratch.path().join("data"), &library)).await;
     let mut client = Client::to(&broker).await;
     client.create_topic("t", 1, &[("chronik.durability", "fsync")]).await;
     assert_eq!(survives(&mut client, 2, "t").await, Some(("power-loss".to_owned(), true)));
@@ -415,8 +415,8 @@ async fn the_durability_of_a_plugin_is_shown_and_limits_the_settings() {
     broker.stop().await;
 
     // The same engine with a lower declared durability.
-    let modest = changed("modest", "= CK_SURVIVES_POWER_LOSS;", "= CK_SURVIVES_NOTHING;", place.path());
-    let data = place.path().join("modest");
+    let modest = changed("modest", "= CK_SURVIVES_POWER_LOSS;", "= CK_SURVIVES_NOTHING;", scratch.path());
+    let data = scratch.path().join("modest");
     let message = refused(over(&data, &modest)).await;
     assert!(
         message.contains("topics.durability is \"fsync\"") && message.contains("does not survive the process"),

@@ -17,7 +17,7 @@
 //!
 //! 1. [`names`]: the rules for names and ids. `words`: phrases of messages. [`security`]: identities of clients and what they
 //!    may do. [`throttle`]: rate limits for replicas that catch up. [`quota`]: rate limits for clients.
-//!    [`room`]: whether a broker has free space for records. `rng`: random numbers for tests.
+//!    [`free_space`]: whether a broker has free space for records. `rng`: random numbers for tests.
 //! 2. [`partition`]: partition leaders and followers. [`disks`]: which disks a node may use, and which of them gets a replica.
 //! 3. [`compaction`]: removes records that have a later record with the same key. [`coordinator`]: what all coordinators have
 //!    in common.
@@ -26,7 +26,7 @@
 //! 6. [`metadata`]: the cluster's metadata: records, the image that they build, and the controller, which chooses leaders.
 //! 7. [`raft_transport`]: messages between nodes about metadata. [`group`]: the coordinator of consumer groups.
 //!    [`repair`]: what may replace damaged records. [`copies`]: which log of a replica serves, stays or is deleted.
-//!    [`mirror`]: topics that follow another cluster, and the moves of their clients. [`vitals`]: whether a node works as well
+//!    [`mirror`]: topics that follow another cluster, and the moves of their clients. [`outlier`]: whether a node works as well
 //!    as its peers.
 //! 8. [`remote`]: older records in an object store.
 //! 9. [`driver`]: connects a leader or a follower to a log. [`problems`]: what is wrong with the cluster, and what to do.
@@ -38,10 +38,12 @@ pub mod coordinator;
 pub mod copies;
 pub mod disks;
 pub mod driver;
+pub mod free_space;
 pub mod group;
 pub mod metadata;
 pub mod mirror;
 pub mod names;
+pub mod outlier;
 pub mod partition;
 pub mod problems;
 pub mod quota;
@@ -51,13 +53,11 @@ pub mod remote;
 pub mod repair;
 #[cfg(test)]
 mod rng;
-pub mod room;
 pub mod schemas;
 pub mod security;
 pub mod share;
 pub mod throttle;
 pub mod txn;
-pub mod vitals;
 pub(crate) mod words;
 
 pub use chronik_base::receive_buffers;

@@ -60,12 +60,12 @@ pub fn is_internal(name: &str) -> bool {
 }
 
 /// How the id of the registry's topic begins.
-const REGISTRY_MARK: [u8; 7] = *b"schemas";
+const REGISTRY_ID_PREFIX: [u8; 7] = *b"schemas";
 
 /// Whether this topic stores the schema registry. Earlier releases let users create a topic with its name. Such a topic has a
 /// random id, and stays an ordinary topic.
 pub fn is_registry(name: &str, id: TopicId) -> bool {
-    id.0.starts_with(&REGISTRY_MARK) && name == SCHEMAS
+    id.0.starts_with(&REGISTRY_ID_PREFIX) && name == SCHEMAS
 }
 
 /// Whether no records of this topic can be given up safely.
@@ -75,7 +75,7 @@ pub fn is_indispensable(topic: &str, id: TopicId) -> bool {
 
 /// Makes an id for the registry's topic from a random one.
 pub fn registry_id(mut random: TopicId) -> TopicId {
-    random.0[..REGISTRY_MARK.len()].copy_from_slice(&REGISTRY_MARK);
+    random.0[..REGISTRY_ID_PREFIX.len()].copy_from_slice(&REGISTRY_ID_PREFIX);
     random
 }
 

@@ -8,7 +8,7 @@
 //! has verified. [`Event::Message::from`] is the verified identity, never a value from the message.
 
 use crate::ids::NodeId;
-use crate::metadata::raft::Places;
+use crate::metadata::raft::MemberDirectories;
 use async_trait::async_trait;
 use bytes::Bytes;
 use raft::eraftpb;
@@ -114,7 +114,7 @@ pub trait RaftNetwork: RaftTransport {
     /// The node id and data directory of the node at an address; `None` if there is none.
     async fn identify_node(&self, at: &Peer) -> Option<(NodeId, [u8; 16])>;
     /// Updates the known data directories of the group's members. Nodes are informed about their own.
-    fn set_places(&self, places: Places);
+    fn set_member_directories(&self, member_directories: MemberDirectories);
     /// The id of the cluster that this node announces; empty if it is not known.
     fn cluster_id(&self) -> String;
     fn set_cluster_id(&self, id: &str);

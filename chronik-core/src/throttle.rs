@@ -37,7 +37,7 @@ pub struct Bucket {
     fill: Fill,
     filled_at: Monotonic,
     /// The latest retry time that was given to a waiting request.
-    last_turn: Monotonic,
+    last_retry_at: Monotonic,
 }
 
 impl Bucket {
@@ -45,7 +45,7 @@ impl Bucket {
     pub fn set_rate(&mut self, now: Monotonic, rate: Option<u64>) {
         if rate != self.rate {
             let fill = filled(rate.unwrap_or(0), BURST);
-            *self = Self { rate, fill, filled_at: now, last_turn: now };
+            *self = Self { rate, fill, filled_at: now, last_retry_at: now };
         }
     }
 
@@ -59,24 +59,24 @@ impl Bucket {
         self.refill(now, rate);
         let portion = filled(rate, PORTION_TIME).clamp(BYTE, Fill::from(PORTION_BYTES) * BYTE);
         if self.fill >= portion {
-            let most = if self.last_turn > now { portion } else { self.fill };
+            let most = if self.last_retry_at > now { portion } else { self.fill };
             let given = u64::try_from(most / BYTE).unwrap_or(u64::MAX).min(wanted);
             self.fill -= Fill::from(given) * BYTE;
             return Ok(given);
         }
         let latest = now + RETRY_DELAY_MAX;
-        let turn = match Fill::from(rate) {
+        let retry_at = match Fill::from(rate) {
             0 => latest,
             rate => {
                 let takes = |fill: Fill| {
                     let nanos = u64::try_from(fill.div_euclid(rate) + 1).unwrap_or(u64::MAX);
                     Duration::from_nanos(nanos)
                 };
-                (now + takes(portion - self.fill)).max(self.last_turn + takes(portion)).min(latest)
+                (now + takes(portion - self.fill)).max(self.last_retry_at + takes(portion)).min(latest)
             }
         };
-        self.last_turn = turn;
-        Err(turn)
+        self.last_retry_at = retry_at;
+        Err(retry_at)
     }
 
     /// Corrects the bucket after a grant: unused bytes are returned, additional bytes are charged.
@@ -156,9 +156,9 @@ mod tests {
         bucket.set_rate(at(0), Some(1_000));
         assert_eq!(bucket.ask(at(0), 600), Ok(600));
         assert_eq!(bucket.ask(at(0), 600), Ok(400), "the burst is one second of the rate");
-        let turn = bucket.ask(at(0), 600).expect_err("the bucket is empty");
-        assert!((100..=101).contains(&turn.0.as_millis()), "a portion takes a tenth of a second: {turn:?}");
-        assert_eq!(bucket.ask(turn, 600), Ok(100));
+        let retry_at = bucket.ask(at(0), 600).expect_err("the bucket is empty");
+        assert!((100..=101).contains(&retry_at.0.as_millis()), "a portion takes a tenth of a second: {retry_at:?}");
+        assert_eq!(bucket.ask(retry_at, 600), Ok(100));
         assert_eq!(bucket.ask(at(60_000), u64::MAX), Ok(1_000), "an idle minute accumulates only one burst");
         bucket.set_rate(at(60_000), None);
         assert_eq!(bucket.ask(at(60_000), u64::MAX), Ok(u64::MAX));
@@ -169,8 +169,8 @@ mod tests {
         let mut bucket = bucket(1_000);
         assert_eq!(bucket.ask(at(0), 1_000), Ok(1_000));
         bucket.settle(1_000, 3_000);
-        let turn = bucket.ask(at(0), 1).expect_err("two seconds are owed");
-        assert_eq!(turn, at(0) + RETRY_DELAY_MAX, "retries earlier, because the limit may be lifted");
+        let retry_at = bucket.ask(at(0), 1).expect_err("two seconds are owed");
+        assert_eq!(retry_at, at(0) + RETRY_DELAY_MAX, "retries earlier, because the limit may be lifted");
         assert!(bucket.ask(at(2_000), 1).is_err());
         assert_eq!(bucket.ask(at(3_500), 1_000), Ok(1_000), "the debt is paid");
         bucket.settle(1_000, 0);
@@ -193,10 +193,10 @@ mod tests {
     fn waiting_requests_are_staggered_and_get_one_portion_each() {
         let mut bucket = bucket(1_000);
         bucket.ask(at(0), 1_000).expect("the bucket starts full");
-        let turns: Vec<_> = (0..5).map(|_| bucket.ask(at(0), 1_000).expect_err("empty")).collect();
-        assert!(turns.is_sorted_by(|a, b| b.0.saturating_sub(a.0) >= PORTION_TIME), "{turns:?}");
-        for turn in &turns[..4] {
-            assert_eq!(bucket.ask(*turn, 1_000), Ok(100), "other requests are waiting");
+        let retry_times: Vec<_> = (0..5).map(|_| bucket.ask(at(0), 1_000).expect_err("empty")).collect();
+        assert!(retry_times.is_sorted_by(|a, b| b.0.saturating_sub(a.0) >= PORTION_TIME), "{retry_times:?}");
+        for retry_at in &retry_times[..4] {
+            assert_eq!(bucket.ask(*retry_at, 1_000), Ok(100), "other requests are waiting");
         }
     }
 
@@ -212,22 +212,22 @@ mod tests {
             let batch_max = 1 + rng.below(rate.min(1 << 20));
             let mut bucket = bucket(rate);
             let waiting = 1 + rng.below(20) as usize;
-            let mut turns = vec![at(0); waiting];
+            let mut retry_times = vec![at(0); waiting];
             let (mut used, mut now) = (0u64, at(0));
             while now < at(10_000) {
-                let who = (0..waiting).min_by_key(|who| turns[*who]).expect("not empty");
-                now = now.max(turns[who]);
+                let who = (0..waiting).min_by_key(|who| retry_times[*who]).expect("not empty");
+                now = now.max(retry_times[who]);
                 match bucket.ask(now, 1 << 20) {
                     Ok(given) => {
                         // Uses whole batches, at least one.
                         let takes = batch_max * (given / batch_max).max(1);
                         bucket.settle(given, takes);
                         used += takes;
-                        turns[who] = now + Duration::from_micros(rng.below(2_000));
+                        retry_times[who] = now + Duration::from_micros(rng.below(2_000));
                     }
-                    Err(turn) => {
-                        assert!(turn > now, "the retry time is in the future");
-                        turns[who] = turn;
+                    Err(retry_at) => {
+                        assert!(retry_at > now, "the retry time is in the future");
+                        retry_times[who] = retry_at;
                     }
                 }
                 let allowed = u128::from(rate) * (now.0 + BURST).as_nanos() / 1_000_000_000;

@@ -1,8 +1,7 @@
 //! Finds the ACLs with which a mirror has locked topics at its source.
 
 use crate::acl;
-use chronik_client::Client;
-use chronik_client::{ClientError, check};
+use chronik_client::{Client, ClientError, check};
 use chronik_core::metadata::mirror::Mirrored;
 use chronik_core::mirror::lock::{self, NoLock, Rules};
 use chronik_core::security::ResourceKind;

@@ -23,7 +23,7 @@ impl Found {
 
 /// Specifies an offset in the log of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum OffsetSpec {
     Earliest,
     Latest,
     At(i64),
@@ -33,7 +33,7 @@ pub enum Place {
     Time(i64),
 }
 
-impl Place {
+impl OffsetSpec {
     /// Parses an offset, a negative number that counts from the end, or a word for one end of the log.
     pub fn parse(text: &str) -> Result<Self, String> {
         match (text.parse::<i64>(), text.to_ascii_lowercase().as_str()) {
@@ -64,20 +64,20 @@ impl Place {
     /// The timestamp to ask brokers for, as in [`Client::offsets`].
     pub fn timestamp(self) -> i64 {
         match self {
-            Place::Earliest | Place::BeforeEnd(_) => EARLIEST,
-            Place::Latest | Place::At(_) => LATEST,
-            Place::Time(time) => time,
+            OffsetSpec::Earliest | OffsetSpec::BeforeEnd(_) => EARLIEST,
+            OffsetSpec::Latest | OffsetSpec::At(_) => LATEST,
+            OffsetSpec::Time(time) => time,
         }
     }
 
-    /// The offset that this specifies in a partition. `found` is the offset for [`Place::timestamp`].
+    /// The offset that this specifies in a partition. `found` is the offset for [`OffsetSpec::timestamp`].
     pub fn resolve(self, found: i64, end: i64) -> i64 {
         match self {
-            Place::At(offset) => offset,
-            Place::BeforeEnd(count) => end.saturating_sub(count).max(found),
+            OffsetSpec::At(offset) => offset,
+            OffsetSpec::BeforeEnd(count) => end.saturating_sub(count).max(found),
             // −1 means that there is no such record, so the next one is the first.
-            Place::Time(_) if found < 0 => end,
-            Place::Earliest | Place::Latest | Place::Time(_) => found,
+            OffsetSpec::Time(_) if found < 0 => end,
+            OffsetSpec::Earliest | OffsetSpec::Latest | OffsetSpec::Time(_) => found,
         }
     }
 }

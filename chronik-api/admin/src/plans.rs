@@ -1,8 +1,7 @@
 //! What the commands share with the console. A change has a plan, which changes nothing, and a function that applies it. Both take
 //! a client, print nothing, and return values.
 
-use crate::failure;
-use crate::failure::Failure;
+use crate::failure::{self, Failure};
 use chronik_client::ClientError;
 
 /// Why a change was not planned or not applied.
@@ -55,7 +54,7 @@ impl Remark {
 }
 
 /// A group's name for a command in a message. Clients choose these names, so one that a shell would interpret is left out.
-pub fn group_in_command(name: &str) -> &str {
+pub(crate) fn group_in_command(name: &str) -> &str {
     let is_plain = !name.starts_with('-') && name.chars().all(|c| c.is_alphanumeric() || "._-:@/+".contains(c));
     if is_plain { name } else { "GROUP" }
 }

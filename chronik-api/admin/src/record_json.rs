@@ -6,8 +6,7 @@ use chronik_client::leaders::Led;
 use chronik_client::uncommitted::Uncommitted;
 use chronik_core::batch::RecordHeader;
 use chronik_wire::compression::records::StampedRecord;
-use chronik_wire::schemas::decoder::Part;
-use chronik_wire::schemas::decoder::{self, Decoded, SchemaId};
+use chronik_wire::schemas::decoder::{self, Decoded, Part, SchemaId};
 use serde_json::{Value, json};
 
 /// What is printed for a key or a value, in place of its bytes or beside them.

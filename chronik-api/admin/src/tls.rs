@@ -89,7 +89,7 @@ pub fn certificates(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'stat
 }
 
 pub fn certificates_without_warnings(pem: &[u8], source: &str) -> Result<Vec<CertificateDer<'static>>, BadSecurity> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::without_mark(pem)).collect();
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text::without_bom(pem)).collect();
     match found {
         Ok(found) if !found.is_empty() => Ok(found),
         Ok(_) => Err(BadSecurity(format!("{source} has no certificate in PEM format (-----BEGIN CERTIFICATE-----)"))),
@@ -99,7 +99,7 @@ pub fn certificates_without_warnings(pem: &[u8], source: &str) -> Result<Vec<Cer
 
 /// Reads a private key in PEM format.
 pub fn private_key(pem: &[u8], source: &str) -> Result<PrivateKeyDer<'static>, BadSecurity> {
-    PrivateKeyDer::from_pem_slice(text::without_mark(pem)).map_err(|why| {
+    PrivateKeyDer::from_pem_slice(text::without_bom(pem)).map_err(|why| {
         let is_encrypted = pem.windows(9).any(|word| word == b"ENCRYPTED");
         BadSecurity(if is_encrypted {
             format!("the private key in {source} is encrypted. Decrypt it: openssl pkey -in {source} -out client.key")

@@ -7,8 +7,7 @@ pub mod super_users;
 use crate::failure::Failure;
 use crate::names::Users;
 use crate::text::rfc3339;
-use chronik_client::{Client, ClientError};
-use chronik_client::{Role, To, check};
+use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_core::security::ScramMechanism;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::api::alter_user_scram_credentials::{

@@ -10,8 +10,7 @@ use chronik_config::Config;
 use chronik_core::batch::Batch;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::backup::{FromStore, NotABackup, Restored};
-use chronik_core::metadata::ownership::Claim;
-use chronik_core::metadata::ownership::Ownership;
+use chronik_core::metadata::ownership::{Claim, Ownership};
 use chronik_core::metadata::remote::Pointer;
 use chronik_core::metadata::{Image, Topic};
 use chronik_core::names::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
@@ -200,7 +199,8 @@ impl Bucket {
 
     /// The partitions with a remote tier, of topics that exist or can be restored.
     fn partitions(&self) -> impl Iterator<Item = (&Topic, LogId, Pointer)> {
-        let with_topic = |(log, known): (LogId, _)| Some((&**self.image.existing_or_kept(log.topic)?, log, known));
+        let with_topic =
+            |(log, known): (LogId, _)| Some((&**self.image.existing_or_soft_deleted(log.topic)?, log, known));
         self.image.pointers().filter_map(with_topic)
     }
 
@@ -264,7 +264,7 @@ impl Bucket {
     /// A running cluster deletes expired objects during a check.
     async fn current_start(&self, log: LogId) -> Result<Offset, BackupError> {
         let image = Image::from_backup(&self.objects.metadata().await?)?;
-        match image.existing_or_kept(log.topic).and(image.pointer(log)) {
+        match image.existing_or_soft_deleted(log.topic).and(image.pointer(log)) {
             Some(known) => Ok(self.objects.newest(log, known).await?.0.start),
             None => Ok(Offset(i64::MAX)),
         }
@@ -344,14 +344,14 @@ impl Bucket {
         let firsts = stream::iter(partitions.iter().copied()).map(async |(topic, log, known)| {
             let (pointer, _) = self.objects.newest(log, known).await?;
             let entries = if_intact(self.objects.checked_entries(log, &pointer.head).await)?.unwrap_or_default();
-            let hidden = topic.undo.marks.get(&log.partition).and_then(|marks| marks.hidden);
+            let hidden = topic.undo.state.get(&log.partition).and_then(|state| state.hidden);
             let start = hidden.map_or(pointer.start, |hidden| hidden.below.max(pointer.start));
             Ok::<_, RemoteError>((topic, from_offset(&entries, start).first().map(|first| first.aged_from)))
         });
         let mut firsts = firsts.buffer_unordered(CONCURRENT).enumerate();
         while let Some((before, found)) = firsts.next().await {
             if let (topic, Some(first)) = found? {
-                deadlines.note(topic, first);
+                deadlines.record(topic, first);
             }
             step("checked for expired records", before + 1, partitions.len());
         }
@@ -421,14 +421,14 @@ impl Bucket {
         // The topics of an earlier state get later records, for which later groups may have waited.
         contents.lacks_shares |= self.is_earlier;
         if contents.lacks_shares {
-            restored.image.note_lost_shares(store.now).map_err(NotABackup::from)?;
+            restored.image.record_lost_shares(store.now).map_err(NotABackup::from)?;
         }
         if matches!(role, Role::Owner) && self.objects.claims().await?.iter().any(|claim| *claim > grant) {
             let why = "another restore or a recovery has taken the store meanwhile. To replace that cluster, stop it and repeat the command";
             return Err(BackupError::Refused(why.into()));
         }
         let (image, failed) = (&restored.image, |why| target.failed(why));
-        let topics = image.topics().chain(image.kept_topics());
+        let topics = image.topics().chain(image.soft_deleted_topics());
         let all = Vec::from_iter(topics.flat_map(|topic| logs(topic).map(|id| (id, topic.config.segment_bytes))));
         let count = all.len();
         let writes = stream::iter(all).map(async |(id, segment_bytes)| {

@@ -109,7 +109,7 @@ impl Copy {
 
     /// Is called before a response is taken, with the times of its request and its arrival. The time for tombstones may run out
     /// long after the copy was resumed.
-    pub fn note_time(&mut self, fetch_ms: Range<i64>, delete_retention_ms: i64) {
+    pub(crate) fn record_fetch_time(&mut self, fetch_ms: Range<i64>, delete_retention_ms: i64) {
         if self.log.parts.is_empty() {
             self.log.began = Some(Began { at_ms: fetch_ms.start, delete_retention_ms });
             self.is_resumed = false;
@@ -121,7 +121,7 @@ impl Copy {
     }
 
     /// Drops the first file that is not wanted, and all later ones.
-    pub fn keep_while(&mut self, is_wanted: impl Fn(&Part) -> bool) {
+    pub(crate) fn keep_while(&mut self, is_wanted: impl Fn(&Part) -> bool) {
         self.log.parts.truncate(self.log.parts.iter().take_while(|part| is_wanted(part)).count());
         let end = self.log.parts.last().map_or(i64::MIN, |part| part.end);
         self.log.missing.retain_mut(|missing| {
@@ -131,7 +131,7 @@ impl Copy {
     }
 
     /// Goes back to missing records that the leader has again.
-    pub fn retry_from(&mut self, offset: i64) {
+    pub(crate) fn retry_from(&mut self, offset: i64) {
         self.before_retry.get_or_insert_with(|| self.log.clone());
         self.keep_while(|part| part.end <= offset);
     }
@@ -142,7 +142,7 @@ impl Copy {
     }
 
     /// The leader's log begins here. Another leader may have an earlier start.
-    pub fn set_start(&mut self, start: i64) {
+    pub(crate) fn set_start(&mut self, start: i64) {
         self.log.start = start;
         self.log.parts.retain(|part| part.end > start);
         self.log.missing.retain(|missing| missing.end > start);

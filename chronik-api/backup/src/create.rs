@@ -111,7 +111,7 @@ pub fn create(
     let delete_after_ms = settings.delete_after.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
     let header = Manifest {
         cluster_id: view.image.cluster_id().to_owned(),
-        mark: view.mark.clone().or_else(|| known.as_ref()?.mark.clone()),
+        metadata_position: view.metadata_position.clone().or_else(|| known.as_ref()?.metadata_position.clone()),
         keep: settings.keep.or_else(|| known.as_ref()?.keep),
         delete_after_ms: delete_after_ms.or_else(|| known.as_ref()?.delete_after_ms),
         selection,
@@ -141,7 +141,7 @@ pub fn create(
 
 /// Tells the cluster that this backup is complete, for its metric. Controllers of earlier releases do not keep that.
 pub fn record(client: &mut Client, manifest: &Manifest) -> Result<(), ClientError> {
-    let recorded = client.retry_at(RecordBackup::PLACE, |client, to| {
+    let recorded = client.retry_at(RecordBackup::ROUTE, |client, to| {
         let age_ms = Clock::start().wall().0.saturating_sub(manifest.taken_ms).max(0);
         let request = RecordBackup { age_ms: u32::try_from(age_ms).unwrap_or(u32::MAX) };
         client.operate_at(to, &request, "storing the time of the backup in the cluster")
@@ -327,7 +327,7 @@ impl Run<'_> {
 
     /// Copies all partitions up to the cut. Returns one whose copy may not have the state of the cut, if there is one.
     fn copy(&mut self, cut: &Cut) -> Result<Option<Led>, BackupError> {
-        self.header.mark = cut.view.mark.clone().or(self.header.mark.take());
+        self.header.metadata_position = cut.view.metadata_position.clone().or(self.header.metadata_position.take());
         self.header.has_marks = cut.view.image.has_marks();
         let config_of = |partition: &Led| cut.view.image.topic_by_id(partition.id.topic).map(|topic| &topic.config);
         let partitions = cut.view.of(is_backed_up);
@@ -352,7 +352,10 @@ impl Run<'_> {
                 let (mut complete, mut has_changed) = (BTreeSet::new(), fetched.is_empty());
                 for (partition, data) in fetched {
                     let Some(copy) = self.copies.get_mut(&partition.id) else { continue };
-                    copy.note_time(asked_ms..answered_ms, config_of(partition).map_or(0, |it| it.delete_retention_ms));
+                    copy.record_fetch_time(
+                        asked_ms..answered_ms,
+                        config_of(partition).map_or(0, |it| it.delete_retention_ms),
+                    );
                     let (end, written_bytes) = (cut.ends[&partition.id], self.files.written_bytes);
                     let missing = match ErrorCode(data.error_code) {
                         ErrorCode::KAFKA_STORAGE_ERROR => source::missing(self.client, partition, copy.log.end())?,

@@ -147,7 +147,7 @@ impl<'a> Commits<'a> {
                     check(data.error_code, None, || format!("reading {partition}"))?;
                     for batch in batches(data.records.as_ref()) {
                         let batch = batch.map_err(unreadable)?;
-                        has_commits |= self.note(&batch).map_err(unreadable)?;
+                        has_commits |= self.add_batch(&batch).map_err(unreadable)?;
                         self.positions.insert(partition.id, batch.header.next_offset().0);
                     }
                 }
@@ -160,7 +160,7 @@ impl<'a> Commits<'a> {
     }
 
     /// Returns whether the batch has a commit.
-    fn note(&mut self, batch: &Batch) -> Result<bool, String> {
+    fn add_batch(&mut self, batch: &Batch) -> Result<bool, String> {
         let mut has_commits = false;
         for record in Records::new(&batch.records) {
             let record = record.map_err(|why| why.to_string())?;

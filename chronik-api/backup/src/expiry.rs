@@ -39,7 +39,7 @@ impl Deadlines {
     }
 
     /// A partition of this topic begins with records of this time.
-    pub fn note(&mut self, topic: &Topic, first: Timestamp) {
+    pub fn record(&mut self, topic: &Topic, first: Timestamp) {
         let Some(retention_ms) = self.retention_ms(topic) else { return };
         let deadline = Timestamp(first.0.saturating_add(retention_ms));
         self.by_topic.entry(topic.name.to_string()).and_modify(|it| *it = deadline.min(*it)).or_insert(deadline);
@@ -94,7 +94,7 @@ impl Backup {
                 let later = log.each_part().skip(1).flat_map(|part| self.store.readers(vec![part]));
                 for reader in std::iter::once(reader).chain(later) {
                     if let Some(first) = first_time(log, reader?)? {
-                        deadlines.note(topic, first);
+                        deadlines.record(topic, first);
                         break;
                     }
                 }

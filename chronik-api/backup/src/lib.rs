@@ -26,7 +26,7 @@ mod outcomes;
 mod part;
 pub mod reading;
 mod source;
-pub mod states;
+mod states;
 mod store;
 pub mod target;
 pub mod topic;

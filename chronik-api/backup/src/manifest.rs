@@ -5,7 +5,7 @@ use crate::states::Earlier;
 use crate::store::Index;
 use chronik_core::crc32c::crc32c;
 use chronik_core::ids::{LogId, TopicId};
-use chronik_core::metadata::history::Mark;
+use chronik_core::metadata::history::MetadataPosition;
 use chronik_core::names;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -31,7 +31,8 @@ pub struct Manifest {
     pub logs: Vec<LogCopy>,
     /// The history and the position of the metadata. Earlier releases store none.
     #[serde(default, with = "as_base64")]
-    pub mark: Option<Mark>,
+    #[serde(rename = "mark")]
+    pub metadata_position: Option<MetadataPosition>,
     /// The cluster had finalized `chronik.marks`.
     #[serde(default)]
     pub has_marks: bool,
@@ -147,7 +148,7 @@ impl LogCopy {
     }
 
     /// The parts, as the store takes them.
-    pub fn each_part(&self) -> impl Iterator<Item = (LogId, Part)> {
+    pub(crate) fn each_part(&self) -> impl Iterator<Item = (LogId, Part)> {
         self.parts.iter().map(move |part| (self.id(), *part))
     }
 
@@ -226,19 +227,19 @@ mod as_text {
 }
 
 mod as_base64 {
-    use super::Mark;
+    use super::MetadataPosition;
     use base64::Engine;
     use base64::prelude::BASE64_STANDARD;
     use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-    pub fn serialize<S: Serializer>(mark: &Option<Mark>, out: S) -> Result<S::Ok, S::Error> {
-        mark.as_ref().map(|mark| BASE64_STANDARD.encode(mark.to_bytes())).serialize(out)
+    pub fn serialize<S: Serializer>(position: &Option<MetadataPosition>, out: S) -> Result<S::Ok, S::Error> {
+        position.as_ref().map(|position| BASE64_STANDARD.encode(position.to_bytes())).serialize(out)
     }
 
-    pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Mark>, D::Error> {
+    pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Option<MetadataPosition>, D::Error> {
         let Some(text) = Option::<String>::deserialize(input)? else { return Ok(None) };
-        let mark = BASE64_STANDARD.decode(text).ok().and_then(|bytes| Mark::from_bytes(&bytes));
-        mark.map(Some).ok_or_else(|| de::Error::custom("its metadata position is invalid"))
+        let position = BASE64_STANDARD.decode(text).ok().and_then(|bytes| MetadataPosition::from_bytes(&bytes));
+        position.map(Some).ok_or_else(|| de::Error::custom("its metadata position is invalid"))
     }
 }
 

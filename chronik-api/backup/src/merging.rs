@@ -84,7 +84,7 @@ pub fn merge(store: &Store, manifest: &mut Manifest, copied_bytes: u64) -> Resul
         let mut position = 0;
         for original in log.parts.splice(group, [joined]) {
             if let Some(outcomes) = &mut log.outcomes {
-                outcomes.note_merge(original.file.number, file.number);
+                outcomes.record_merge(original.file.number, file.number);
             }
             manifest.merged.insert(original.file.number, Inside { file, position });
             position += original.file.bytes;

@@ -10,7 +10,7 @@ use chronik_core::metadata::history::History;
 
 /// Fails if an earlier run has met older metadata. A broker from an old disk later passes the position of the backup, with
 /// other records.
-pub fn check_never_older(store: &Store) -> Result<(), BackupError> {
+pub(crate) fn check_never_older(store: &Store) -> Result<(), BackupError> {
     if !store.has_older_source()? {
         return Ok(());
     }
@@ -19,19 +19,22 @@ pub fn check_never_older(store: &Store) -> Result<(), BackupError> {
 
 /// Fails unless the metadata of this view continues that of the backup.
 pub fn check(store: &Store, backup: &Manifest, view: &View) -> Result<(), BackupError> {
-    let place = store.root().display();
+    let root = store.root().display();
     if backup.cluster_id != view.image.cluster_id() {
         return Err(BackupError::Refused(format!(
-            "{place} has the backup of cluster {}, and this is cluster {}: name another directory or prefix. A restored broker is a new cluster",
+            "{root} has the backup of cluster {}, and this is cluster {}: name another directory or prefix. A restored broker is a new cluster",
             backup.cluster_id,
             view.image.cluster_id()
         )));
     }
     // Releases without log identities know only the first history.
-    let (was, is) = (backup.mark.as_ref().map_or(History::default(), |mark| mark.history), view.history());
+    let (was, is) = (
+        backup.metadata_position.as_ref().map_or(History::default(), |metadata_position| metadata_position.history),
+        view.history(),
+    );
     if was != is {
         return Err(BackupError::Refused(format!(
-            "{place} has the backup of another history of this cluster: it is of {was}, and the cluster is of {is}. A restore \
+            "{root} has the backup of another history of this cluster: it is of {was}, and the cluster is of {is}. A restore \
              from the object store or a recovery begins a new history.\n  \
              The backup is unchanged, and may have records that the cluster lacks. Name another directory or prefix."
         )));
@@ -41,12 +44,12 @@ pub fn check(store: &Store, backup: &Manifest, view: &View) -> Result<(), Backup
         let why = format!("{why}. The node may lag behind its controller, or run from an older copy of its disk");
         return Err(not_now("reading the metadata".into(), why).into());
     }
-    store.note_older_source(&format!("{why}\n"))?;
+    store.record_older_source(&format!("{why}\n"))?;
     Err(older(store, &format!("the cluster runs from an older copy of its disks: {why}")))
 }
 
 fn why_older(backup: &Manifest, view: &View) -> Option<String> {
-    if let (Some(was), Some(is)) = (&backup.mark, &view.mark)
+    if let (Some(was), Some(is)) = (&backup.metadata_position, &view.metadata_position)
         && is.position < was.position
     {
         return Some(format!("its metadata is at offset {}, and that of the backup at {}", is.position, was.position));

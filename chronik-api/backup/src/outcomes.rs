@@ -55,7 +55,7 @@ impl Outcomes {
         for ((_, part), reader) in parts.iter().zip(store.readers(parts.clone())) {
             let mut reader = reader?;
             while let Some(batch) = reader.next_batch()? {
-                self.note(&batch);
+                self.record(&batch);
             }
             self.file = Some(part.file.number);
         }
@@ -72,18 +72,18 @@ impl Outcomes {
             Some(last) if self.file == Some(last.file.number) && self.end == last.end => {}
             Some(_) => return,
         }
-        batches.iter().for_each(|batch| self.note(batch));
+        batches.iter().for_each(|batch| self.record(batch));
         self.file = Some(file);
     }
 
     /// The batches of the file `original` are now in `joined`.
-    pub fn note_merge(&mut self, original: u64, joined: u64) {
+    pub(crate) fn record_merge(&mut self, original: u64, joined: u64) {
         if self.file == Some(original) {
             self.file = Some(joined);
         }
     }
 
-    fn note(&mut self, batch: &Batch) {
+    fn record(&mut self, batch: &Batch) {
         let header = &batch.header;
         if header.next_offset().0 <= self.end {
             return;
@@ -119,7 +119,7 @@ impl Outcomes {
         }
     }
 
-    pub fn has_unmarked(&self) -> bool {
+    pub(crate) fn has_unmarked(&self) -> bool {
         !self.unmarked.is_empty()
     }
 
@@ -156,7 +156,7 @@ mod tests {
             batch
         };
         let (mut outcomes, batches): (_, Vec<_>) = (Outcomes::default(), (0..).zip(batches).map(batch).collect());
-        batches.iter().for_each(|batch| outcomes.note(batch));
+        batches.iter().for_each(|batch| outcomes.record(batch));
         (outcomes, batches)
     }
 

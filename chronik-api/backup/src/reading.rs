@@ -187,7 +187,7 @@ impl Backup {
     }
 
     /// Visits the checked batches of a partition, as a restored log gets them.
-    pub fn each_batch(
+    pub(crate) fn each_batch(
         &self,
         log: &LogCopy,
         visit: &mut dyn FnMut(Batch) -> Result<(), BackupError>,

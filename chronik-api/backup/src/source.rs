@@ -9,7 +9,7 @@ use chronik_client::leaders::{Led, by_leader, partitions_of};
 use chronik_client::{Client, ClientError, Isolation, To, check};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::history::{History, Mark};
+use chronik_core::metadata::history::{History, MetadataPosition};
 use chronik_proto_kafka::api::chronik_backup::{ChronikBackupRequest, ChronikBackupResponse};
 use chronik_proto_kafka::api::fetch::PartitionData;
 use chronik_proto_kafka::{ErrorCode, Request};
@@ -31,7 +31,7 @@ pub struct View {
     pub metadata: Bytes,
     pub image: Image,
     /// `None` from a broker of an earlier release.
-    pub mark: Option<Mark>,
+    pub metadata_position: Option<MetadataPosition>,
     /// No other node has later metadata.
     pub is_latest: bool,
     /// All partitions, by topic.
@@ -59,7 +59,7 @@ fn ask_for_backup(
 }
 
 /// Lets a node delay commits of transactions for this time. Zero ends the delay.
-pub fn hold_commits(client: &mut Client, node: i32, span: Duration) -> Result<(), ClientError> {
+pub(crate) fn hold_commits(client: &mut Client, node: i32, span: Duration) -> Result<(), ClientError> {
     let hold_commits_ms = millis(span);
     ask_for_backup(client, To::Node(node), &ChronikBackupRequest { hold_commits_ms, ..Default::default() }).map(drop)
 }
@@ -118,11 +118,12 @@ impl View {
         let controller = client.controller()?;
         let request = ChronikBackupRequest { include_metadata: true, ..Default::default() };
         let answer = ask_for_backup(client, controller, &request)?;
-        let (mark, is_latest) = (Mark::from_bytes(&answer.mark), answer.is_latest);
+        let (metadata_position, is_latest) =
+            (MetadataPosition::from_bytes(&answer.metadata_position), answer.is_latest);
         let metadata = selection::metadata(answer.metadata.0, selection)?;
         let image = Image::from_backup(&metadata)?;
         let partitions = Vec::from_iter(partitions_of(&image));
-        Ok(Self { metadata, image, mark, is_latest, partitions, selection: selection.to_vec() })
+        Ok(Self { metadata, image, metadata_position, is_latest, partitions, selection: selection.to_vec() })
     }
 
     /// Like [`View::read`]. Fails if a partition has no leader.
@@ -136,7 +137,7 @@ impl View {
     }
 
     pub fn history(&self) -> History {
-        self.mark.as_ref().map_or(History::default(), |mark| mark.history)
+        self.metadata_position.as_ref().map_or(History::default(), |metadata_position| metadata_position.history)
     }
 
     /// The partitions of the topics with such a name.

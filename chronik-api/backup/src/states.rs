@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of earlier states if no run has named one: a week of daily runs.
-pub const KEEP_DEFAULT: usize = 7;
+pub(crate) const KEEP_DEFAULT: usize = 7;
 
 /// An earlier state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -100,7 +100,7 @@ trait Medium: Send + Sync {
 
     fn has_older_source(&self) -> Result<bool, BackupError>;
 
-    fn note_older_source(&self, why: &str) -> Result<(), BackupError>;
+    fn record_older_source(&self, why: &str) -> Result<(), BackupError>;
 }
 
 /// An open backup.
@@ -185,7 +185,7 @@ impl Store {
     }
 
     /// The same for a command that only reads.
-    pub fn for_reading(location: &Location) -> Result<(Self, Option<Manifest>), BackupError> {
+    pub(crate) fn for_reading(location: &Location) -> Result<(Self, Option<Manifest>), BackupError> {
         match location {
             Location::Directory(path) => Self::new(location, Box::new(Directory::for_reading(path)?)),
             Location::Bucket { url, bucket } => Self::new(location, Box::new(Objects::for_reading(url, bucket))),
@@ -221,17 +221,17 @@ impl Store {
         self.medium.manifest_path()
     }
 
-    pub fn older_source_path(&self) -> PathBuf {
+    pub(crate) fn older_source_path(&self) -> PathBuf {
         self.root.join(OLDER_SOURCE)
     }
 
-    pub fn has_older_source(&self) -> Result<bool, BackupError> {
+    pub(crate) fn has_older_source(&self) -> Result<bool, BackupError> {
         self.medium.has_older_source()
     }
 
     /// Creates the file [`Store::older_source_path`] durably.
-    pub fn note_older_source(&self, why: &str) -> Result<(), BackupError> {
-        self.medium.note_older_source(why)
+    pub(crate) fn record_older_source(&self, why: &str) -> Result<(), BackupError> {
+        self.medium.record_older_source(why)
     }
 
     /// Whether the file is there with its length.
@@ -277,7 +277,7 @@ impl Store {
     }
 
     /// Whether a file of this run can still grow.
-    pub fn can_append(&self, folder: Folder, file: &Stored) -> bool {
+    pub(crate) fn can_append(&self, folder: Folder, file: &Stored) -> bool {
         self.medium.can_append(Name { folder, number: file.number })
     }
 
@@ -323,7 +323,7 @@ impl Store {
     }
 
     /// Deletes the files that no state names: those of interrupted runs, and those that are no longer needed.
-    pub fn remove_unused(&self) -> Result<(), BackupError> {
+    pub(crate) fn remove_unused(&self) -> Result<(), BackupError> {
         self.medium.remove_unused(&|manifest| self.used_by(manifest))
     }
 }

@@ -5,8 +5,7 @@ use super::announce::DryRun;
 use super::output::Table;
 use chronik_admin::acl::plan::{Addition, Shown};
 use chronik_admin::acl::{ANY, MATCH, create, filter, host, matching, may_hide, operation, principal, raw_rules};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::names::{Users, resource_doubt};
 use chronik_admin::plans::Remark;
 use chronik_admin::text::counted;
@@ -149,7 +148,7 @@ impl Resources {
 }
 
 /// Says that a result may lack topics, if the brokers check rights.
-pub fn note_hidden_topics(client: &mut Client) {
+pub fn warn_of_hidden_topics(client: &mut Client) {
     if may_hide(client) {
         failure::note("Only the topics that this user may describe are included.");
     }

@@ -1,11 +1,9 @@
 //! What commands that cannot be undone share: `--dry-run`, and a line that names the cluster and the amount. They never ask,
 //! and the line goes to standard error, so that scripts can use them.
 
-use super::ClientArgs;
-use super::output;
+use super::{ClientArgs, output};
 use chronik_admin::announce::inventory_lines;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_client::Client;
 use chronik_core::copies::loss::Loss;
 use chronik_core::metadata::controller::forecast::Order;
@@ -30,10 +28,10 @@ impl DryRun {
     }
 
     /// Like [`DryRun::announce`], for a target other than a cluster.
-    pub fn announce_at(self, place: &str, what: &str) {
+    pub fn announce_at(self, target: &str, what: &str) {
         let line = match self.is_on {
-            true => format!("{place}: would {what}. Nothing is changed, because of --dry-run."),
-            false => format!("{place}: about to {what}."),
+            true => format!("{target}: would {what}. Nothing is changed, because of --dry-run."),
+            false => format!("{target}: about to {what}."),
         };
         failure::note(&printable(&line));
     }

@@ -2,8 +2,7 @@
 
 use crate::output::Table;
 use crate::{ClientArgs, disk};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::text::{counted, or_dash, size};
 use chronik_client::security::Mechanism;
 use chronik_client::{Client, ClientError, To};

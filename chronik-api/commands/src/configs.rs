@@ -3,13 +3,11 @@
 use super::ClientArgs;
 use super::announce::DryRun;
 use super::output::{self, Table};
-use chronik_admin::configs::Described;
-use chronik_admin::configs::{Operation, Owner, Plan, alter, source};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::configs::{Described, Operation, Owner, Plan, alter, source};
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::values;
 use chronik_client::{Client, ClientError, To};
-use chronik_wire::operations::Place;
+use chronik_wire::operations::Route;
 use chronik_wire::printable;
 use clap::Args;
 use serde_json::{Value, json};
@@ -24,7 +22,7 @@ pub fn alter_at_controller(
 ) -> Result<(), ClientError> {
     const OWNERS_PER_REQUEST: usize = 200;
     owners.chunks(OWNERS_PER_REQUEST).try_for_each(|some| {
-        client.retry_at(Place::Controller, |client, to| alter(client, to, some, changes, validate_only, doing))
+        client.retry_at(Route::Controller, |client, to| alter(client, to, some, changes, validate_only, doing))
     })
 }
 

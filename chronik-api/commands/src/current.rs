@@ -3,8 +3,7 @@
 //! All three ways to connect leave such a node for the controller. They differ if there is none.
 
 use crate::ClientArgs;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_client::{Client, ClientError};
 use chronik_proto_kafka::ErrorCode;
 use std::sync::Once;

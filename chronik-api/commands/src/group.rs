@@ -15,8 +15,7 @@ use super::configs::{self, ChangeArgs};
 use super::output::{self, Table};
 use super::{ClientArgs, acl};
 use chronik_admin::configs::Owner;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::group::all;
 use chronik_admin::hints::explained;
 use chronik_admin::text::counted;
@@ -122,7 +121,7 @@ pub fn run(command: GroupCommand) -> Result<(), Failure> {
 }
 
 /// Warns if partitions of this internal topic are offline, because no node lists `what` they store. Returns whether none is.
-pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: &str) -> Result<bool, ClientError> {
+pub(crate) fn warn_of_missing_coordinators(client: &mut Client, topic: &str, what: &str) -> Result<bool, ClientError> {
     // A request for this topic alone would be logged as denied if the user may not describe it.
     let topics = client.metadata(None, false)?.topics;
     let Some(described) = topics.iter().find(|it| it.name.as_deref() == Some(topic)) else { return Ok(true) };
@@ -145,7 +144,7 @@ pub(crate) fn note_missing_coordinators(client: &mut Client, topic: &str, what: 
 
 fn list(mut client: Client, lags: bool, args: &ClientArgs) -> Result<(), Failure> {
     let groups = all(&mut client)?;
-    let is_complete = note_missing_coordinators(&mut client, CONSUMER_OFFSETS, "groups")?;
+    let is_complete = warn_of_missing_coordinators(&mut client, CONSUMER_OFFSETS, "groups")?;
     if groups.is_empty() && is_complete && !args.json {
         return acl::say_none(&mut client, "groups", "`chronik consume TOPIC --group NAME` makes one.");
     }
@@ -159,7 +158,7 @@ fn list(mut client: Client, lags: bool, args: &ClientArgs) -> Result<(), Failure
             row["lag_is_complete"] = json!(lag.is_complete);
         }
         columns.push(("#LAG", "lag"));
-        acl::note_hidden_topics(&mut client);
+        acl::warn_of_hidden_topics(&mut client);
     }
     args.show(json!(rows), &Table::of(&rows, &columns))
 }
@@ -214,7 +213,7 @@ fn total_lag(offsets: Offsets, positions: &[Position], without_offset: usize, pa
 }
 
 /// Names the partitions that the total lag leaves out.
-fn note_without_offset(offsets: Offsets, partitions: &[(String, i32)]) {
+fn warn_of_missing_offsets(offsets: Offsets, partitions: &[(String, i32)]) {
     /// More names would bury the table. The JSON has all.
     const NAMES_MAX: usize = 20;
     let names = partitions.iter().take(NAMES_MAX).map(|(topic, partition)| format!("{topic}-{partition}"));
@@ -233,7 +232,7 @@ fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Fai
     let group = groups::find(&mut client, name)?;
     let positions = positions(&mut client, &group)?;
     let (without_offset, partitions) = find_without_offset(&mut client, &positions)?;
-    acl::note_hidden_topics(&mut client);
+    acl::warn_of_hidden_topics(&mut client);
     let offsets = Offsets::of(group.kind);
     let rows: Vec<_> = positions.iter().map(|at| at.to_json(offsets)).collect();
     let waiting = if offsets == Offsets::Start { waits::collect(&mut client, name)? } else { None };
@@ -274,10 +273,10 @@ fn describe(mut client: Client, name: &str, args: &ClientArgs) -> Result<(), Fai
         Table::of(&rows, &columns).show()?;
     }
     if !without_offset.is_empty() {
-        note_without_offset(offsets, &without_offset);
+        warn_of_missing_offsets(offsets, &without_offset);
     }
     if offsets == Offsets::Committed {
-        losses::note_deleted_unread(&mut client, positions.iter().filter_map(Position::committed));
+        losses::warn_of_deleted_unread(&mut client, positions.iter().filter_map(Position::committed));
     }
     Ok(())
 }

@@ -3,8 +3,7 @@
 use super::ClientArgs;
 use super::announce::DryRun;
 use super::output::Table;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::names::Users;
 use chronik_admin::plans::Remark;
 use chronik_admin::quota::{Part, Plan, listed, part, to_json};

@@ -3,9 +3,8 @@
 use super::announce::DryRun;
 use super::output::{self, Table};
 use super::{ClientArgs, acl};
-use crate::group::note_missing_coordinators;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use crate::group::warn_of_missing_coordinators;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::text::counted;
 use chronik_admin::values;
 use chronik_client::{Client, ClientError, Role, To, check};
@@ -107,7 +106,7 @@ fn list(mut client: Client, args: &ClientArgs) -> Result<(), Failure> {
         states.extend(answer.transaction_states.into_iter().filter(|state| state.error_code == 0));
     }
     states.sort_by(|a, b| (age_s(b), &a.transactional_id).cmp(&(age_s(a), &b.transactional_id)));
-    let is_complete = note_missing_coordinators(&mut client, TRANSACTION_STATE, "transactional ids")?;
+    let is_complete = warn_of_missing_coordinators(&mut client, TRANSACTION_STATE, "transactional ids")?;
     if states.is_empty() && is_complete && !args.json {
         let advice = "Producers with the setting transactional.id make them.";
         return acl::say_none(&mut client, "transactional ids", advice);

@@ -4,14 +4,14 @@ pub mod descriptors;
 pub mod disks;
 pub mod engines;
 pub mod isolated;
-pub mod notes;
-mod notes_reserve;
 pub mod owners;
 pub mod pinned;
 pub mod plugin;
 pub mod privacy;
 pub mod remote;
 mod removed_files;
+mod state_file_reserve;
+pub mod state_files;
 
 use crate::platform::CONGESTION_ADVICE;
 use chronik_config::{ByteSize, Config, Congestion, GrpcCodec, Raft, Replication, SyncFilesystem as Wanted, Transport};
@@ -130,7 +130,7 @@ fn local_address(config: &Config, plane: Plane) -> Result<Option<IpAddr>, LinkSe
 }
 
 /// The name of a transport, equal in the configuration and in the transport itself.
-pub fn transport_name(transport: Transport) -> &'static str {
+pub(crate) fn transport_name(transport: Transport) -> &'static str {
     transport.word()
 }
 
@@ -271,7 +271,7 @@ fn options_of_node(config: &Config) -> SegmentOptions {
                 Wanted::Always => SyncFilesystem::Always,
             },
             journal_bytes: given.sync_journal_bytes.as_u64(),
-            gather_wait: std::time::Duration::from_micros(given.sync_gather_us.into()),
+            coalesce_wait: std::time::Duration::from_micros(given.sync_gather_us.into()),
         },
         ..SegmentOptions::default()
     }

@@ -111,7 +111,7 @@ async fn read(source: &str, settings: &OAuthBearer) -> Result<KeySet, KeysError>
             read.unwrap_or_else(|panic| Err(std::io::Error::other(panic))).map_err(KeysError::File)?.into()
         }
     };
-    Ok(KeySet::parse(chronik_core::text::without_mark(&document))?)
+    Ok(KeySet::parse(chronik_core::text::without_bom(&document))?)
 }
 
 /// A path or a URL without credentials and parameters, for messages.

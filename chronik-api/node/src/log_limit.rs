@@ -6,7 +6,7 @@
 //! [`REPORT_EVERY`], one line per source location reports the number of omitted lines, with the first of them as an
 //! example. A line that has not occurred for that long is written immediately again.
 //!
-//! Different lines are all written, up to [`PLACE_MAX`] per source location in that time.
+//! Different lines are all written, up to [`CALLSITE_LINES_MAX`] per source location in that time.
 //!
 //! Debug and trace lines are not limited, since an operator who enables them needs all of them. Lines that `log.level`
 //! disables do not reach this layer and cost nothing.
@@ -27,21 +27,21 @@ use tracing_subscriber::layer::Context;
 pub const REPORT_EVERY: Duration = Duration::from_secs(60);
 /// More than one, so that the log contains each change of a node that connects and disconnects a few times within
 /// [`REPORT_EVERY`].
-pub const SAME_MAX: u32 = 5;
+pub(crate) const SAME_MAX: u32 = 5;
 /// Enough that a fault of some dozens of partitions names each of them, and few enough that the log stays readable if
 /// thousands of partitions fail together or each line contains another port. This also bounds the memory of this layer.
-pub const PLACE_MAX: u32 = 100;
+pub(crate) const CALLSITE_LINES_MAX: u32 = 100;
 /// The maximum length of an example.
 const SHOWN_CHARS_MAX: usize = 1_000;
 
 /// The limiting layer. Clones share their counts.
 #[derive(Clone, Default)]
 pub struct LogLimit {
-    places: Arc<Mutex<HashMap<Identifier, Place>>>,
+    callsites: Arc<Mutex<HashMap<Identifier, Callsite>>>,
 }
 
 /// A source location that writes lines.
-struct Place {
+struct Callsite {
     metadata: &'static Metadata<'static>,
     /// Written since the last report.
     written: u32,
@@ -52,7 +52,7 @@ struct Place {
     example: String,
 }
 
-impl Place {
+impl Callsite {
     fn new(metadata: &'static Metadata<'static>) -> Self {
         Self { metadata, written: 0, same: HashMap::new(), left_out: 0, example: String::new() }
     }
@@ -60,7 +60,7 @@ impl Place {
     fn admits(&mut self, line: String) -> bool {
         let mut hasher = DefaultHasher::new();
         line.hash(&mut hasher);
-        let (hash, has_room) = (hasher.finish(), self.written < PLACE_MAX);
+        let (hash, has_room) = (hasher.finish(), self.written < CALLSITE_LINES_MAX);
         let count = self.same.get(&hash).map_or(1, |count| count.saturating_add(1));
         if has_room || count > 1 {
             self.same.insert(hash, count);
@@ -90,12 +90,14 @@ impl LogLimit {
     /// Writes the number of omitted lines since the last report. Call this every [`REPORT_EVERY`] and at the end.
     pub fn report(&self) {
         let mut ended = Vec::new();
-        lock(&self.places).retain(|_, place| {
-            ended.push(place.next_period());
-            !place.same.is_empty()
+        lock(&self.callsites).retain(|_, callsite| {
+            ended.push(callsite.next_period());
+            !callsite.same.is_empty()
         });
         // Without the lock, since these lines pass through this layer, too.
-        for Place { metadata, left_out, mut example, .. } in ended.into_iter().filter(|place| place.left_out > 0) {
+        for Callsite { metadata, left_out, mut example, .. } in
+            ended.into_iter().filter(|callsite| callsite.left_out > 0)
+        {
             if let Some((end, _)) = example.char_indices().nth(SHOWN_CHARS_MAX) {
                 example.truncate(end);
             }
@@ -125,8 +127,8 @@ impl<S: Subscriber> Layer<S> for LogLimit {
         }
         // Format before taking the lock: formatting a value may log.
         let line = text(event);
-        let mut places = lock(&self.places);
-        places.entry(metadata.callsite()).or_insert_with(|| Place::new(metadata)).admits(line)
+        let mut callsites = lock(&self.callsites);
+        callsites.entry(metadata.callsite()).or_insert_with(|| Callsite::new(metadata)).admits(line)
     }
 }
 
@@ -208,9 +210,9 @@ mod tests {
     fn different_lines_are_limited_per_source_location() {
         with_subscriber(|limit, output| {
             let offline = |partition: u32| tracing::error!(partition, "a partition is offline");
-            (0..PLACE_MAX).for_each(offline);
-            assert_eq!(output.take().len(), PLACE_MAX as usize);
-            (PLACE_MAX..500).for_each(offline);
+            (0..CALLSITE_LINES_MAX).for_each(offline);
+            assert_eq!(output.take().len(), CALLSITE_LINES_MAX as usize);
+            (CALLSITE_LINES_MAX..500).for_each(offline);
             tracing::error!("something else");
             assert_eq!(output.take(), ["ERROR crate::log_limit::tests: something else"]);
             limit.report();
@@ -227,9 +229,9 @@ mod tests {
             (0..200).for_each(|number| tracing::debug!("request {}", number % 2));
             assert_eq!(output.take().len(), 200);
             tracing::info!("once");
-            assert_eq!(limit.places.lock().expect("one thread").len(), 1);
+            assert_eq!(limit.callsites.lock().expect("one thread").len(), 1);
             limit.report();
-            assert!(limit.places.lock().expect("one thread").is_empty());
+            assert!(limit.callsites.lock().expect("one thread").is_empty());
         });
     }
 }

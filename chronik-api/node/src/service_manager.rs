@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// The environment variable with the address of the socket.
-pub const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
+pub(crate) const SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 /// The interval at which the status text is updated.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 /// The additional time that is requested at each interval until the start is complete. Recovery after a power cut can

@@ -3,7 +3,7 @@
 //! The metadata has no times. So each node records when it first ran with levels that were not finalized, in a file
 //! that exists only until they are.
 
-use crate::assemble::notes;
+use crate::assemble::state_files;
 use crate::cluster::links::ClusterLinks;
 use crate::cluster::status::numbers;
 use chronik_core::ids::NodeId;
@@ -13,7 +13,7 @@ use chronik_core::problems::upgrade_summary;
 use chronik_core::time::Timestamp;
 use chronik_kafka::broker::Broker;
 use chronik_link::handshake::{PROTOCOL_REVISION, RELEASE};
-use chronik_replicas::engines::notes::UNFINALIZED as FILE;
+use chronik_replicas::engines::state_files::UNFINALIZED as FILE;
 use chronik_runtime::{Runtime, lock, watch};
 use chronik_wire::status::{self, Feature, Release};
 use serde::{Deserialize, Serialize};
@@ -26,12 +26,12 @@ use std::{fs, io};
 
 /// When levels were first found not to be finalized.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
-struct Note {
+struct UnfinalizedState {
     since_ms: i64,
     levels: BTreeMap<String, i64>,
 }
 
-impl Note {
+impl UnfinalizedState {
     /// The content of the state file for this image. The former one holds while one of its levels is not finalized.
     fn next(former: Option<Self>, image: &Image, now: Timestamp) -> Option<Self> {
         let left = unfinalized(image);
@@ -40,7 +40,7 @@ impl Note {
         };
         let levels = left.iter().map(|it| (it.feature.name.to_owned(), it.feature.latest.into())).collect();
         former
-            .filter(|note| note.levels.iter().any(is_left))
+            .filter(|state| state.levels.iter().any(is_left))
             .or((!left.is_empty()).then_some(Self { since_ms: now.0, levels }))
     }
 
@@ -49,10 +49,10 @@ impl Note {
         serde_json::from_slice(&fs::read(file).ok()?).ok()
     }
 
-    fn store(note: Option<&Self>, file: &Path) -> io::Result<()> {
-        match note {
-            Some(note) => notes::replace(file, json!(note).to_string().as_bytes()),
-            None => notes::remove(file),
+    fn store(state: Option<&Self>, file: &Path) -> io::Result<()> {
+        match state {
+            Some(state) => state_files::replace(file, json!(state).to_string().as_bytes()),
+            None => state_files::remove(file),
         }
     }
 }
@@ -60,7 +60,7 @@ impl Note {
 /// Knows since when features are not finalized.
 #[derive(Default)]
 pub struct Upgrade {
-    note: Mutex<Option<Note>>,
+    state: Mutex<Option<UnfinalizedState>>,
 }
 
 impl Upgrade {
@@ -69,8 +69,8 @@ impl Upgrade {
         let (config, runtime) = (&broker.config, broker.runtime.clone());
         let file = config.has_data_dir().then(|| config.node.data_dir.join(FILE));
         if let Some(file) = file.clone() {
-            let stored = runtime.blocking(move || Note::read(&file)).await;
-            *lock(&self.note) = stored;
+            let stored = runtime.blocking(move || UnfinalizedState::read(&file)).await;
+            *lock(&self.state) = stored;
         }
         let mut images = broker.metadata.subscribe();
         let image = images.borrow_and_update().clone();
@@ -92,11 +92,11 @@ impl Upgrade {
     }
 
     async fn update(&self, runtime: &Runtime, image: Arc<Image>, file: Option<PathBuf>) {
-        let former = lock(&self.note).clone();
-        let note = Note::next(former.clone(), &image, runtime.wall());
-        lock(&self.note).clone_from(&note);
-        if let Some(file) = file.filter(|_| note != former)
-            && let Err(why) = runtime.blocking(move || Note::store(note.as_ref(), &file)).await
+        let former = lock(&self.state).clone();
+        let state = UnfinalizedState::next(former.clone(), &image, runtime.wall());
+        lock(&self.state).clone_from(&state);
+        if let Some(file) = file.filter(|_| state != former)
+            && let Err(why) = runtime.blocking(move || UnfinalizedState::store(state.as_ref(), &file)).await
         {
             tracing::warn!(
                 "{FILE} in the data directory cannot be changed, so a restart may misjudge the age of the upgrade: {why}"
@@ -105,7 +105,7 @@ impl Upgrade {
     }
 
     fn since_ms(&self) -> Option<i64> {
-        lock(&self.note).as_ref().map(|note| note.since_ms)
+        lock(&self.state).as_ref().map(|state| state.since_ms)
     }
 
     /// How long features have not been finalized; zero if all are.

@@ -48,7 +48,7 @@ pub(super) enum BackupCommand {
     /// The backup contains all records and the hashes of passwords. Only a super user may create it.
     Create {
         #[command(flatten)]
-        place: LocationArgs,
+        backup: LocationArgs,
         /// Back up only this topic, and no users or rights. * stands for any characters, and ? for one; repeatable. The backup
         /// remembers its topics
         #[arg(long = "topic", value_name = "TOPIC", value_parser = chronik_commands::mirror::pattern)]
@@ -66,7 +66,7 @@ pub(super) enum BackupCommand {
     /// List the states of a backup: the latest one, and the earlier ones that it keeps
     List {
         #[command(flatten)]
-        place: LocationArgs,
+        backup: LocationArgs,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -74,7 +74,7 @@ pub(super) enum BackupCommand {
     /// Read a backup with its earlier states, and check every batch
     Verify {
         #[command(flatten)]
-        place: LocationArgs,
+        backup: LocationArgs,
         /// Print JSON
         #[arg(long)]
         json: bool,
@@ -84,7 +84,7 @@ pub(super) enum BackupCommand {
     /// Offsets stay as they were. Transactions that were open are aborted. The broker can then grow into a cluster.
     Restore {
         #[command(flatten)]
-        place: LocationArgs,
+        backup: LocationArgs,
         /// The new or empty directory that becomes the broker's node.data_dir
         #[arg(long, value_name = "DIRECTORY")]
         data_dir: PathBuf,
@@ -192,8 +192,8 @@ impl BackupCommand {
     /// The options that name the configuration.
     pub fn source(&mut self) -> &mut ConfigArgs {
         match self {
-            Self::Create { place, .. } | Self::List { place, .. } => &mut place.source,
-            Self::Verify { place, .. } | Self::Restore { place, .. } => &mut place.source,
+            Self::Create { backup, .. } | Self::List { backup, .. } => &mut backup.source,
+            Self::Verify { backup, .. } | Self::Restore { backup, .. } => &mut backup.source,
             Self::RestoreTopic(args) => &mut args.location.source,
         }
     }
@@ -201,14 +201,14 @@ impl BackupCommand {
 
 pub(super) fn run(command: BackupCommand) -> Result<(), Failure> {
     match command {
-        BackupCommand::Create { place, topics, keep, delete_after, client } => {
-            create(&place.location()?, Settings { keep, delete_after, topics }, &client)
+        BackupCommand::Create { backup, topics, keep, delete_after, client } => {
+            create(&backup.location()?, Settings { keep, delete_after, topics }, &client)
         }
-        BackupCommand::List { place, json } => list(&place.location()?, json),
-        BackupCommand::Verify { place, json } => verify(&place.location()?, json),
-        BackupCommand::Restore { place, data_dir, state, node, expiry, json } => {
+        BackupCommand::List { backup, json } => list(&backup.location()?, json),
+        BackupCommand::Verify { backup, json } => verify(&backup.location()?, json),
+        BackupCommand::Restore { backup, data_dir, state, node, expiry, json } => {
             let target = Target { data_directory: data_dir, node: NodeId(node), expiry: expiry.chosen() };
-            restore(&place.location()?, state, &target, json)
+            restore(&backup.location()?, state, &target, json)
         }
         BackupCommand::RestoreTopic(args) => topic::restore(*args),
     }

@@ -156,8 +156,8 @@ mod tests {
         let listener = config.listeners().remove(0);
         let bound: SocketAddr = ([127, 0, 0, 1], port).into();
         let advertised = crate::config::reach::advertised(&listener, bound);
-        let place = tempfile::tempdir().expect("a directory");
-        let engine = SegmentEngine::start(place.path().to_owned(), SegmentOptions::default()).expect("it starts");
+        let scratch = tempfile::tempdir().expect("a directory");
+        let engine = SegmentEngine::start(scratch.path().to_owned(), SegmentOptions::default()).expect("it starts");
         let engines = Arc::new(Engines::only(config.storage.engine.word(), Arc::new(engine)));
         Up {
             listeners: vec![(listener, bound, advertised)],

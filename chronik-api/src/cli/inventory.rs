@@ -2,8 +2,7 @@
 
 use super::{ServeArgs, runtime};
 use crate::config::Config;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_cluster::quorum::recovery::RecoveryError;
 use chronik_commands::announce::print_loss;
 use chronik_core::causes::with_causes;
@@ -93,7 +92,7 @@ pub(super) fn instead_of_start(config: &Config, args: &ServeArgs) -> Result<(), 
 async fn image(config: &Config) -> Result<Option<Arc<Image>>, Box<dyn Error>> {
     if config.is_cluster() {
         return match StoppedNode::open(config, Purpose::Trial).await {
-            Ok(stopped) => Ok(Some(Arc::new(Image::clone(&stopped.remains.image)))),
+            Ok(stopped) => Ok(Some(Arc::new(Image::clone(&stopped.local_metadata.image)))),
             Err(RecoverError::Recovery(RecoveryError::Blank)) => Ok(None),
             Err(why) => Err(why.into()),
         };

@@ -78,7 +78,7 @@ impl Reload {
     }
 
     fn apply(&mut self, loaded: &Loaded) {
-        chronik_web::bundle::note_secrets(&loaded.config);
+        chronik_web::bundle::record_secrets(&loaded.config);
         loaded.warnings.iter().for_each(|warning| tracing::warn!("SIGHUP: {warning}"));
         let Config { log, .. } = &loaded.config;
         let mut wanted = values(loaded);

@@ -319,8 +319,8 @@ async fn restore(role: Role, state: Option<Earlier>, expiry: Expiry, args: Store
         }
     };
     let (Restored { image, left_out: configs }, contents) = bucket.restore(role, &target, &mut step).await?;
-    let deleted: Vec<_> = image.kept_topics().map(|topic| topic.name.to_string()).collect();
-    let lost = bucket.image.kept_topics().filter(|topic| image.kept_topic(topic.id).is_none());
+    let deleted: Vec<_> = image.soft_deleted_topics().map(|topic| topic.name.to_string()).collect();
+    let lost = bucket.image.soft_deleted_topics().filter(|topic| image.soft_deleted_topic(topic.id).is_none());
     let lost: Vec<_> = lost.map(|topic| topic.name.to_string()).collect();
     let empty = image.topics().filter(|topic| !topic.internal && topic.config.tiering.is_none());
     let (empty, configs) = (empty.map(|topic| topic.name.to_string()).collect::<Vec<_>>(), left_out(&configs));

@@ -103,7 +103,7 @@ pub struct Copies {
     /// True when the original stops.
     stopping: watch::Receiver<bool>,
     running: Mutex<BTreeMap<u64, Arc<Copy>>>,
-    places: Arc<Semaphore>,
+    slots: Arc<Semaphore>,
     last_id: AtomicU64,
 }
 
@@ -115,8 +115,8 @@ impl Copies {
         ports: Option<RangeInclusive<u16>>,
         stopping: watch::Receiver<bool>,
     ) -> Arc<Self> {
-        let (running, places) = (Mutex::default(), Arc::new(Semaphore::new(COPIES_MAX)));
-        Arc::new(Self { run_broker, original, shared, ports, stopping, running, places, last_id: AtomicU64::new(0) })
+        let (running, slots) = (Mutex::default(), Arc::new(Semaphore::new(COPIES_MAX)));
+        Arc::new(Self { run_broker, original, shared, ports, stopping, running, slots, last_id: AtomicU64::new(0) })
     }
 
     pub fn running(&self) -> Vec<Arc<Copy>> {
@@ -132,7 +132,7 @@ impl Copies {
         let id = self.last_id.fetch_add(1, Ordering::Relaxed) + 1;
         let ports = self.ports_to_try(id, wanted.port)?;
         let too_many = |_| Refusal::Impossible(format!("{COPIES_MAX} copies are running. DELETE /copies/ID ends one"));
-        let place = self.places.clone().try_acquire_owned().map_err(too_many)?;
+        let slot = self.slots.clone().try_acquire_owned().map_err(too_many)?;
         let mut config = self.original.config.clone();
         let listen = ListenAddress { host: listener.config.listen.host.clone(), port: 0 };
         let has_registry = wanted.registry.unwrap_or(config.registry.listen.is_some());
@@ -161,7 +161,7 @@ impl Copies {
             registry_ports,
             idle,
             started,
-            _place: place,
+            _slot: slot,
         }));
         let copy = result.await.map_err(|_| Refusal::Impossible("the broker is stopping".into()))??;
         remove_members(copy.control.broker()).await;
@@ -185,7 +185,7 @@ impl Copies {
 
     /// Runs a copy until it ends.
     async fn run(self: Arc<Self>, start: Start) {
-        let Start { id, mut config, ports, mut registry_ports, idle, started, _place } = start;
+        let Start { id, mut config, ports, mut registry_ports, idle, started, _slot } = start;
         // With checkpoints, the copy need not read its logs. Without one, its start only takes longer.
         for partition in self.original.partitions.all().iter().filter(|it| it.uncheckpointed_bytes() > 0) {
             let _ = partition.save_checkpoint().await;
@@ -250,7 +250,7 @@ struct Start {
     registry_ports: Vec<u16>,
     idle: Duration,
     started: oneshot::Sender<Result<Arc<Copy>, Refusal>>,
-    _place: OwnedSemaphorePermit,
+    _slot: OwnedSemaphorePermit,
 }
 
 /// Returns when the broker has had no client for this time.

@@ -8,7 +8,7 @@ use super::rule::{Effect, Lost, Selection};
 use super::share_sessions::ShareSessions;
 use super::{Control, OBSERVER, effects};
 use bytes::Bytes;
-use chronik_cluster::sasl::newcomers::Newcomer;
+use chronik_cluster::sasl::unauthenticated::UnauthenticatedConnection;
 use chronik_kafka::answer::{Answer, Close, Dispatch, Encoded, Working};
 use chronik_kafka::context::ConnectionContext;
 use chronik_kafka::dispatch::Dispatcher;
@@ -35,7 +35,7 @@ pub struct WithFaults {
 impl Dispatch for WithFaults {
     fn dispatch(&mut self, frame: Bytes) -> Result<Answer, Close> {
         // A client that has not logged in may send frames that are no requests.
-        if self.inner.newcomer()?.is_some() {
+        if self.inner.unauthenticated()?.is_some() {
             return self.inner.dispatch(frame);
         }
         let has_rules = self.control.rules().are_live(Instant::now());
@@ -65,8 +65,8 @@ impl Dispatch for WithFaults {
         self.inner.connection()
     }
 
-    fn newcomer(&mut self) -> Result<Option<&mut Newcomer>, Close> {
-        self.inner.newcomer()
+    fn unauthenticated(&mut self) -> Result<Option<&mut UnauthenticatedConnection>, Close> {
+        self.inner.unauthenticated()
     }
 }
 
@@ -214,7 +214,7 @@ impl WithFaults {
         let produce = self.read::<ProduceRequest>(&frame);
         if let Some(request) = &produce {
             let is_refused = |topic: &str, partition| selection.contains(topic, Some(partition));
-            first_batches::note_refused_by_rule(self.control.broker(), request, is_refused, code);
+            first_batches::record_refused_by_rule(self.control.broker(), request, is_refused, code);
         }
         if produce.is_some_and(|request| request.acks == 0) {
             // As in Kafka: it is the only way to tell the producer.
@@ -237,7 +237,7 @@ fn working(answer: Answer) -> Working {
     match answer {
         Answer::Ready(encoded) => Box::pin(ready(Ok(Some(encoded)))),
         Answer::Nothing => Box::pin(ready(Ok(None))),
-        Answer::Later(working) | Answer::InTurn(working) | Answer::Exclusive(working) => working,
+        Answer::Later(working) | Answer::InOrder(working) | Answer::Exclusive(working) => working,
     }
 }
 
@@ -247,7 +247,7 @@ fn then<Changed: Future<Output = Result<Option<Encoded>, Close>> + Send>(
     change: impl FnOnce(Option<Encoded>) -> Changed + Send + 'static,
 ) -> Answer {
     let kind = match answer {
-        Answer::InTurn(_) => Answer::InTurn,
+        Answer::InOrder(_) => Answer::InOrder,
         Answer::Exclusive(_) => Answer::Exclusive,
         Answer::Ready(_) | Answer::Nothing | Answer::Later(_) => Answer::Later,
     };

@@ -34,7 +34,7 @@ pub fn group_of(broker: &Broker, named: Option<&str>, member: &str) -> Option<St
 /// The type of a group, which is `None` for a classic one. Unknown if it has no members here, since it may then get another.
 pub fn type_of(broker: &Broker, id: &str) -> Option<Option<GroupType>> {
     let shard = broker.groups.find(id).ok()?;
-    shard.read(|all| all.group(id).filter(|group| group.member_ids().next().is_some()).map(|group| group.roster_type()))
+    shard.read(|all| all.group(id).filter(|group| group.member_ids().next().is_some()).map(|group| group.group_type()))
 }
 
 /// Removes members from their group, without telling them.

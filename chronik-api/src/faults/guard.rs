@@ -1,8 +1,8 @@
 //! Refuses `--faults` where the broker may be one that matters. Everyone who can connect to it can make it lose requests.
 
 use crate::config::{Config, Listener, is_loopback};
-use chronik_node::assemble::notes;
-use chronik_replicas::engines::notes::FOR_TESTS;
+use chronik_node::assemble::state_files;
+use chronik_replicas::engines::state_files::FOR_TESTS;
 use std::path::PathBuf;
 use std::{fs, io};
 
@@ -60,11 +60,12 @@ pub fn claim_directory(config: &Config) -> Result<(), GuardError> {
         return Ok(());
     }
     // A new file system has `lost+found`.
-    let is_data = |entry: fs::DirEntry| entry.file_name() != "lost+found" && entry.path() != notes::draft_of(&path);
+    let is_data =
+        |entry: fs::DirEntry| entry.file_name() != "lost+found" && entry.path() != state_files::draft_of(&path);
     if fs::read_dir(directory).into_iter().flatten().flatten().any(is_data) {
         return Err(GuardError::OtherData(directory.display().to_string()));
     }
     let text = "This directory was first used with `chronik serve --faults`.\n";
-    let written = fs::create_dir_all(directory).and_then(|()| notes::replace(&path, text.as_bytes()));
+    let written = fs::create_dir_all(directory).and_then(|()| state_files::replace(&path, text.as_bytes()));
     written.map_err(|source| GuardError::Marker { path, source })
 }

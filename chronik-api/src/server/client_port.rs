@@ -5,11 +5,11 @@
 //! peer itself. The expected node must answer ([`chronik_node::kafka::probe`]).
 
 use crate::config::Config;
-use chronik_cluster::quorum::obstacles::OwnObstacles;
+use chronik_cluster::quorum::demotion_reasons::OwnDemotionReasons;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Listener;
-use chronik_core::metadata::obstacles::Obstacle;
-use chronik_core::vitals::Episode;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
+use chronik_core::outlier::Episode;
 use chronik_kafka::broker::Broker;
 use chronik_node::kafka::admission::Admission;
 use chronik_node::kafka::probe;
@@ -82,7 +82,7 @@ fn leads_to_own_port(socket: &TcpStream, config: &Config) -> bool {
 }
 
 /// Runs forever.
-pub(super) async fn watch(broker: Arc<Broker>, obstacles: Arc<OwnObstacles>, admission: Arc<Admission>) {
+pub(super) async fn watch(broker: Arc<Broker>, demotion_reasons: Arc<OwnDemotionReasons>, admission: Arc<Admission>) {
     // The second test in a row decides.
     let (mut episode, mut test_at) = (Episode::new(SILENCE), Instant::now() + TEST_EVERY);
     let received = || broker.metrics.received_bytes.get();
@@ -96,7 +96,7 @@ pub(super) async fn watch(broker: Arc<Broker>, obstacles: Arc<OwnObstacles>, adm
         if is_due {
             (is_suspected, test_at) = (fault.is_some(), Instant::now() + TEST_EVERY);
         }
-        obstacles.observe(Obstacle::ClientPort, &mut episode, broker.runtime.monotonic(), fault);
+        demotion_reasons.observe(DemotionReason::ClientPort, &mut episode, broker.runtime.monotonic(), fault);
     }
 }
 
@@ -108,11 +108,11 @@ async fn unreached(broker: &Broker, admission: &Admission) -> Option<String> {
     let tested =
         |from, to: NodeId| async move { peers.operate(from, &ProbeListeners { node: to.0 }, REPORT_WITHIN).await };
 
-    let hindered_before = admission.hindered.load(Ordering::Relaxed);
+    let count_before = admission.closed_or_delayed.load(Ordering::Relaxed);
     let (by_one, by_other) = join(tested(one, own), tested(other, own)).await;
     // A probe that this node has closed itself looks like the answer of another process.
-    let has_hindered = admission.hindered.load(Ordering::Relaxed) != hindered_before;
-    let is_failure = |reach| reach == Reach::NoConnection || reach == Reach::Other && !has_hindered;
+    let has_closed_or_delayed = admission.closed_or_delayed.load(Ordering::Relaxed) != count_before;
+    let is_failure = |reach| reach == Reach::NoConnection || reach == Reach::Other && !has_closed_or_delayed;
     let by_one = by_one?;
     let mut listeners = image.broker(own)?.listeners.clone();
     for found in [&by_one, &by_other?] {

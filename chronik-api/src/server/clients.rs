@@ -5,9 +5,9 @@ use crate::config::reach::{self, Advertised};
 use crate::config::{Config, HostCertificate, ListenAddress, Listener};
 use crate::faults::dispatch::WithFaults;
 use crate::faults::{Control, routes};
-use chronik_cluster::quorum::obstacles::OwnObstacles;
+use chronik_cluster::quorum::demotion_reasons::OwnDemotionReasons;
 use chronik_core::metadata;
-use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
 use chronik_kafka::authentication::session::Session;
 use chronik_kafka::broker::Broker;
 use chronik_kafka::connection::Limits;
@@ -227,9 +227,9 @@ pub fn tls_hosts(listeners: &[BoundListener]) -> Vec<(ServerCredentials, String)
 }
 
 /// Reports while clients do not accept a certificate at the advertised host, so that other brokers lead.
-pub async fn watch_hosts(listeners: Vec<(ServerCredentials, String)>, obstacles: Arc<OwnObstacles>) {
+pub async fn watch_hosts(listeners: Vec<(ServerCredentials, String)>, demotion_reasons: Arc<OwnDemotionReasons>) {
     // A run that has panicked may have left it.
-    obstacles.set(Obstacle::Certificate, None);
+    demotion_reasons.set(DemotionReason::Certificate, None);
     let mut before = None;
     while !listeners.is_empty() {
         let found = listeners.iter().find_map(|(credentials, host)| credentials.check_host(host).err());
@@ -242,7 +242,7 @@ pub async fn watch_hosts(listeners: Vec<(ServerCredentials, String)>, obstacles:
                 ),
                 None => tracing::info!("the certificates of all listeners are valid for the advertised hosts"),
             }
-            obstacles.set(Obstacle::Certificate, text.clone());
+            demotion_reasons.set(DemotionReason::Certificate, text.clone());
             before = text;
         }
         tokio::time::sleep(HOSTS_CHECK_INTERVAL).await;

@@ -22,7 +22,7 @@ const FILE: &str = "test-write";
 const PARTITIONS_PER_MIB: usize = 4096;
 
 /// Why a single broker does not start whose metadata has refused a write. `None` if the data directory has free space.
-pub(super) fn lacks_room(config: &Config, engine: &dyn WalEngine, partitions: usize) -> Option<ServeError> {
+pub(super) fn lacks_space(config: &Config, engine: &dyn WalEngine, partitions: usize) -> Option<ServeError> {
     let free = engine.usage().device_free_bytes.filter(|_| config.has_data_dir())?;
     let needed_mib = 1 + (partitions / PARTITIONS_PER_MIB) as u64;
     if free >= needed_mib << 20 {
@@ -50,8 +50,8 @@ pub(super) async fn until_failed(broker: Arc<Broker>) -> ServeError {
     let pause = config.storage.disk_timeout_ms.duration();
     let engines = broker.partitions.engines().clone();
     let reserved_bytes = config.storage.segment.free_bytes_min.as_u64();
-    let noted_test = move || engines.test_data_directory(reserved_bytes, || test(&path, &first));
-    let why = data_directory::watch(broker.partitions.clone(), pause, Arc::new(noted_test)).await;
+    let recorded_test = move || engines.test_data_directory(reserved_bytes, || test(&path, &first));
+    let why = data_directory::watch(broker.partitions.clone(), pause, Arc::new(recorded_test)).await;
     let why = format!("its data directory {directory} cannot be written: {why}");
     ServeError::DataDirectory(Refused::new(why, [Remedy::MountDataDirectory]))
 }

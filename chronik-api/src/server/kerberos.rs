@@ -12,8 +12,8 @@ pub use replay_cache::{ReplayCache, open_existing};
 use super::ServeError;
 use crate::config::{Config, Gssapi, Listener, SaslMechanism};
 use chronik_cluster::sasl::gssapi::{Accepted, Kerberos, SessionKey, TicketError, Tickets};
-use chronik_core::metadata::obstacles::Obstacle;
-use chronik_core::vitals::Episode;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
+use chronik_core::outlier::Episode;
 use chronik_gssapi::{Acceptor, ClaimedKey, ErrorKind};
 use chronik_kafka::broker::Broker;
 use chronik_node::certificates::{Probe, ProbeFailure, version_of};
@@ -225,10 +225,15 @@ pub async fn watch(broker: Arc<Broker>, observed: Arc<Observed>) {
         broker.metrics.lacking_keys.set(observed.lacking_keys.all().len() as i64);
         if let Some(cluster) = &broker.cluster {
             let fault = observed.lasting_login_fault();
-            cluster.obstacles.observe(Obstacle::Kerberos, &mut episode, broker.runtime.monotonic(), fault.clone());
+            cluster.demotion_reasons.observe(
+                DemotionReason::Kerberos,
+                &mut episode,
+                broker.runtime.monotonic(),
+                fault.clone(),
+            );
             // The cause may have changed, and a run that has panicked may have left the demotion reason set.
             if fault.is_some() || !episode.is_on() {
-                cluster.obstacles.set(Obstacle::Kerberos, fault);
+                cluster.demotion_reasons.set(DemotionReason::Kerberos, fault);
             }
         }
         tokio::time::sleep(LOOK_EVERY).await;

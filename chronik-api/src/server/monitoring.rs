@@ -82,7 +82,7 @@ impl Monitoring {
         observed.set_listeners(listeners.iter().map(|listener| listener.address).collect());
         let readiness = observed.readiness().with_notes({
             let observed = observed.clone();
-            move || observed.unchecked_logs().into_iter().chain(observed.obstacles()).collect()
+            move || observed.unchecked_logs().into_iter().chain(observed.demotion_reasons()).collect()
         });
         let has_page = address.is_some() || config.console.listen.is_some();
         let page = listeners.first().filter(|_| has_page).map(|listener| {

@@ -18,8 +18,8 @@ use chronik_kafka::start::{self, ClusterParts, Running, StartError};
 use chronik_node::assemble::Purpose;
 use chronik_node::assemble::engines::{self, Engines};
 use chronik_node::assemble::isolated::Plugins;
-use chronik_node::assemble::notes::NoteFiles;
 use chronik_node::assemble::pinned::PinnedFiles;
+use chronik_node::assemble::state_files::StateFileDirectory;
 use chronik_node::certificates::{Certificates, Probe};
 use chronik_node::cluster::links::ClusterLinks;
 use chronik_node::cluster::quorum_monitor::QuorumMonitor;
@@ -108,7 +108,7 @@ pub async fn open(
             handles: ClusterHandles {
                 controller_client: joined.cluster.controller_client.clone(),
                 status: joined.cluster.status.clone(),
-                obstacles: joined.cluster.controller_client.own_obstacles.clone(),
+                demotion_reasons: joined.cluster.controller_client.own_demotion_reasons.clone(),
             },
             directory_id: joined.cluster.directory_id,
             incarnation: joined.cluster.incarnation,
@@ -170,12 +170,12 @@ async fn open_engines(
     bound: &Bound,
 ) -> Result<(Arc<Engines>, ClusterDefaults, Option<Growth>), ServeError> {
     let config = &plugins.config;
-    let notes = config.has_data_dir().then(|| NoteFiles(config.node.data_dir.clone()));
+    let state_files = config.has_data_dir().then(|| StateFileDirectory(config.node.data_dir.clone()));
     let disks = chronik_node::assemble::disks::setup(config).map_err(ServeError::Disks)?;
     // The engine refuses a directory that another process uses.
-    if let Some(notes) = notes.as_ref().filter(|_| !chronik_node::assemble::is_in_use(config)) {
-        chronik_replicas::engines::notes::check_formats(notes).map_err(StartError::Notes)?;
-        notes.remove_emptied_logs().map_err(StartError::Notes)?;
+    if let Some(state_files) = state_files.as_ref().filter(|_| !chronik_node::assemble::is_in_use(config)) {
+        chronik_replicas::engines::state_files::check_formats(state_files).map_err(StartError::StateFiles)?;
+        state_files.remove_emptied_logs().map_err(StartError::StateFiles)?;
     }
     let mut engines = engines::start_all(plugins, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);
@@ -186,9 +186,9 @@ async fn open_engines(
     }
     let growth = growth?;
     if config.has_data_dir() {
-        let files = Arc::new(PinnedFiles::open(&config.node.data_dir).map_err(StartError::Notes)?);
+        let files = Arc::new(PinnedFiles::open(&config.node.data_dir).map_err(StartError::StateFiles)?);
         engines.removed_files = Some(files.clone());
-        engines.notes = Some(files);
+        engines.state_files = Some(files);
     }
     if let Some(disks) = disks {
         chronik_node::assemble::disks::forget_mistaken_disk(config);
@@ -256,11 +256,11 @@ async fn open_metadata(
         has_had_logs: directory::has_had_logs(config, engines).await?,
         ..metadata::Options::new(NodeId(config.node.id), defaults)
     };
-    let lacks_room = |partitions| data_directory::lacks_room(config, &**engines.for_metadata(), partitions);
+    let lacks_space = |partitions| data_directory::lacks_space(config, &**engines.for_metadata(), partitions);
     let opened = MetadataLog::open(engines.for_metadata().clone(), options, bound.runtime.clone()).await;
     let metadata = opened.map_err(|why| match why {
         OpenError::NoSuperUser(why) => ServeError::NoSuperUser(why),
-        why @ OpenError::Bootstrap(_) => lacks_room(0).unwrap_or_else(|| why.into()),
+        why @ OpenError::Bootstrap(_) => lacks_space(0).unwrap_or_else(|| why.into()),
         why => why.into(),
     })?;
     if !metadata.image().is_migrated() {
@@ -271,7 +271,7 @@ async fn open_metadata(
     let registration = metadata.register(config.node.rack.clone(), listeners, false, Vec::new());
     registration.await.map_err(|why| {
         let is_full = matches!(why, ProposeError::Unavailable(Refused::Full));
-        let refusal = lacks_room(metadata.image().topics_and_partitions()).filter(|_| is_full);
+        let refusal = lacks_space(metadata.image().topics_and_partitions()).filter(|_| is_full);
         refusal.unwrap_or_else(|| ServeError::Register(why.to_string()))
     })?;
     Ok(metadata)

@@ -7,8 +7,8 @@ use super::{client_port, data_directory, kerberos};
 use crate::config::{Config, Engine, Listener, reach};
 use crate::faults::copies::{self, Copies};
 use crate::faults::{self, Control};
-use chronik_cluster::quorum::obstacles::OwnObstacles;
-use chronik_core::metadata::obstacles::Obstacle;
+use chronik_cluster::quorum::demotion_reasons::OwnDemotionReasons;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
 use chronik_kafka::broker::Broker;
 use chronik_kafka::callers::Callers;
 use chronik_kafka::forwarded::Serve;
@@ -132,7 +132,7 @@ pub async fn serve(
     };
     if let Some(cluster) = &broker.cluster {
         let hosts = clients::tls_hosts(&listeners);
-        serving.watch_listeners(broker, hosts, &cluster.obstacles);
+        serving.watch_listeners(broker, hosts, &cluster.demotion_reasons);
     }
     if !kerberos::listeners(config).is_empty() {
         let observed = monitoring.observed.clone();
@@ -189,12 +189,12 @@ impl Serving {
         &mut self,
         broker: &Arc<Broker>,
         hosts: Vec<(ServerCredentials, String)>,
-        obstacles: &Arc<OwnObstacles>,
+        demotion_reasons: &Arc<OwnDemotionReasons>,
     ) {
         let tasks = broker.runtime.tasks();
         self.tasks.spawn(tasks.restarting("host names of certificates", {
-            let obstacles = obstacles.clone();
-            move || clients::watch_hosts(hosts.clone(), obstacles.clone())
+            let demotion_reasons = demotion_reasons.clone();
+            move || clients::watch_hosts(hosts.clone(), demotion_reasons.clone())
         }));
         self.tasks.spawn(tasks.restarting("turning clients away", {
             let turns_away = broker.turns_away.clone();
@@ -203,12 +203,12 @@ impl Serving {
         }));
         self.tasks.spawn(tasks.restarting("test of the client port", {
             let broker = broker.clone();
-            let obstacles = obstacles.clone();
+            let demotion_reasons = demotion_reasons.clone();
             let admission = self.admission.clone();
             move || {
                 // A run that has panicked may have left it.
-                obstacles.set(Obstacle::ClientPort, None);
-                client_port::watch(broker.clone(), obstacles.clone(), admission.clone())
+                demotion_reasons.set(DemotionReason::ClientPort, None);
+                client_port::watch(broker.clone(), demotion_reasons.clone(), admission.clone())
             }
         }));
     }

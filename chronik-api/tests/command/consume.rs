@@ -144,13 +144,13 @@ async fn a_closed_standard_error_does_not_end_the_reading() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cut_last_batch_is_fetched_again() {
-    let (broker, place) = (with_fetches_of_kafka().await, tempfile::tempdir().expect("a directory"));
+    let (broker, scratch) = (with_fetches_of_kafka().await, tempfile::tempdir().expect("a directory"));
     ok(&broker, "topic create t", "");
     for line in ["a\n", "b\n", "c\n"] {
         ok(&broker, "produce t", line);
     }
     assert_eq!(ok(&broker, "consume t --from-beginning -e", ""), "a\nb\nc\n");
-    ok(&broker, &format!("backup create {}", place.path().join("backup").display()), "");
+    ok(&broker, &format!("backup create {}", scratch.path().join("backup").display()), "");
     broker.stop().await;
 }
 
@@ -231,9 +231,9 @@ async fn a_copy_commits_no_record_of_an_aborted_or_open_transaction() {
 async fn the_dead_letter_of_an_uncommitted_record_is_not_replayed() {
     let (broker, mut producer) = with_transactions().await;
     for (offset, refusal) in [(2, "is aborted"), (6, "is undecided"), (0, ""), (4, ""), (7, ""), (99, "")] {
-        let place = [("topic", "t".into()), ("partition", "0".into()), ("offset", offset.to_string())];
+        let origin = [("topic", "t".into()), ("partition", "0".into()), ("offset", offset.to_string())];
         let headers =
-            place.map(|(name, text): (_, String)| json!({ "key": format!("__dlq.errors.{name}"), "value": text }));
+            origin.map(|(name, text): (_, String)| json!({ "key": format!("__dlq.errors.{name}"), "value": text }));
         let letter = json!({ "value": offset.to_string(), "headers": headers }).to_string();
         let Done(code, _, said) = chronik(&broker, &["produce", "t", "-p", "1", "--input", "json"], letter.as_bytes());
         assert!(code == Some(i32::from(!refusal.is_empty())) && said.contains(refusal), "{offset}: {said}");
@@ -432,8 +432,8 @@ async fn a_topic_that_is_created_again_is_not_read_from_the_former_offset() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_that_a_new_leader_has_replaced_are_read_again() {
-    let place = tempfile::tempdir().expect("a directory");
-    let [data, older] = ["data", "older"].map(|name| place.path().join(name));
+    let scratch = tempfile::tempdir().expect("a directory");
+    let [data, older] = ["data", "older"].map(|name| scratch.path().join(name));
     let port = chronik_kit::ports::free_port().expect("a port");
     let start_at = async |port| {
         start(|config| {

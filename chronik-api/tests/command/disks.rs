@@ -17,19 +17,19 @@ const PROGRAM: &str = env!("CARGO_BIN_EXE_chronik");
 const SPARE: usize = 4;
 
 /// The ports of a process: for clients, administration, Raft and replication.
-struct Place([u16; 4], Option<Process>);
+struct Host([u16; 4], Option<Process>);
 
 pub struct Cluster {
     /// Declared first, so that the processes end before their directory is removed.
-    places: Vec<Place>,
+    hosts: Vec<Host>,
     home: tempfile::TempDir,
 }
 
 impl Cluster {
     /// Three nodes with the topic `t`, whose six partitions have three replicas.
     pub fn start() -> Self {
-        let places = (1..=SPARE).map(|_| Place([0; 4].map(|_| free_port().expect("a free port")), None)).collect();
-        let mut cluster = Self { places, home: tempfile::tempdir().expect("a directory") };
+        let hosts = (1..=SPARE).map(|_| Host([0; 4].map(|_| free_port().expect("a free port")), None)).collect();
+        let mut cluster = Self { hosts, home: tempfile::tempdir().expect("a directory") };
         for node in 1..=3 {
             cluster.configure(node, node);
             cluster.launch(node, &["--bootstrap"]);
@@ -39,79 +39,79 @@ impl Cluster {
         cluster
     }
 
-    fn path(&self, name: &str, place: usize) -> PathBuf {
-        self.home.path().join(format!("{name}-{place}"))
+    fn path(&self, name: &str, host: usize) -> PathBuf {
+        self.home.path().join(format!("{name}-{host}"))
     }
 
-    pub fn address(&self, place: usize, port: usize) -> String {
-        format!("127.0.0.1:{}", self.places[place - 1].0[port])
+    pub fn address(&self, host: usize, port: usize) -> String {
+        format!("127.0.0.1:{}", self.hosts[host - 1].0[port])
     }
 
-    fn configure(&self, place: usize, node: usize) {
-        let [kafka, admin, raft, replication] = [0, 1, 2, 3].map(|port| self.address(place, port));
+    fn configure(&self, host: usize, node: usize) {
+        let [kafka, admin, raft, replication] = [0, 1, 2, 3].map(|port| self.address(host, port));
         let voters: Vec<_> = (1..=3).map(|voter| format!("{voter}@{}", self.address(voter, 2))).collect();
         let text = format!(
             "node = {{ id = {node}, data_dir = {:?} }}\nkafka.listen = {kafka:?}\nadmin.listen = {admin:?}\nraft.listen = {raft:?}\n\
              replication.listen = {replication:?}\ncluster.voters = {voters:?}\n\
              topics = {{ default_replication_factor = 3, min_insync_replicas = 2 }}\n",
-            self.path("data", place)
+            self.path("data", host)
         );
-        fs::write(self.path("config", place), text).expect("it is written");
+        fs::write(self.path("config", host), text).expect("it is written");
     }
 
     /// Takes effect at the next start.
-    pub fn rename_listener(&self, place: usize, name: &str) {
-        let (path, address) = (self.path("config", place), self.address(place, 0));
+    pub fn rename_listener(&self, host: usize, name: &str) {
+        let (path, address) = (self.path("config", host), self.address(host, 0));
         let before = format!("kafka.listen = {address:?}");
         let after = format!("kafka.listeners = [{{ name = {name:?}, listen = {address:?} }}]");
         let text = fs::read_to_string(&path).expect("it exists");
         fs::write(path, text.replace(&before, &after)).expect("it is written");
     }
 
-    pub fn launch(&mut self, place: usize, flags: &[&str]) {
+    pub fn launch(&mut self, host: usize, flags: &[&str]) {
         let mut command = Command::new(PROGRAM);
-        command.args(["serve", "--config"]).arg(self.path("config", place)).args(flags);
-        self.places[place - 1].1 =
-            Some(Process::spawn_with_log(&mut command, &self.path("log", place)).expect("it starts"));
+        command.args(["serve", "--config"]).arg(self.path("config", host)).args(flags);
+        self.hosts[host - 1].1 =
+            Some(Process::spawn_with_log(&mut command, &self.path("log", host)).expect("it starts"));
     }
 
-    pub fn process(&self, place: usize) -> &Process {
-        self.places[place - 1].1.as_ref().expect("it was started")
+    pub fn process(&self, host: usize) -> &Process {
+        self.hosts[host - 1].1.as_ref().expect("it was started")
     }
 
-    pub fn stop(&self, place: usize) {
-        assert!(self.process(place).terminate(TIMEOUT).is_some(), "it stops");
+    pub fn stop(&self, host: usize) {
+        assert!(self.process(host).terminate(TIMEOUT).is_some(), "it stops");
     }
 
-    fn copy_data(&self, place: usize, to: PathBuf) {
-        self.process(place).signal(Signal::STOP);
-        let copied = Command::new("cp").arg("-R").arg(self.path("data", place)).arg(to).status();
-        self.process(place).signal(Signal::CONT);
+    fn copy_data(&self, host: usize, to: PathBuf) {
+        self.process(host).signal(Signal::STOP);
+        let copied = Command::new("cp").arg("-R").arg(self.path("data", host)).arg(to).status();
+        self.process(host).signal(Signal::CONT);
         assert!(copied.is_ok_and(|status| status.success()));
     }
 
-    fn put_back(&self, place: usize) {
-        fs::remove_dir_all(self.path("data", place)).expect("it exists");
-        fs::rename(self.path("snapshot", place), self.path("data", place)).expect("it exists");
+    fn put_back(&self, host: usize) {
+        fs::remove_dir_all(self.path("data", host)).expect("it exists");
+        fs::rename(self.path("snapshot", host), self.path("data", host)).expect("it exists");
     }
 
-    pub fn get(&self, place: usize, path: &str) -> String {
-        let response = Request::get(path).timeout(Duration::from_secs(5)).send(self.address(place, 1));
+    pub fn get(&self, host: usize, path: &str) -> String {
+        let response = Request::get(path).timeout(Duration::from_secs(5)).send(self.address(host, 1));
         response.map(|response| response.body).unwrap_or_default()
     }
 
-    pub fn is_ready(&self, place: usize) -> bool {
-        is_ready(&self.address(place, 1))
+    pub fn is_ready(&self, host: usize) -> bool {
+        is_ready(&self.address(host, 1))
     }
 
-    fn log(&self, place: usize) -> String {
-        read_log(&self.path("log", place), 1 << 20)
+    fn log(&self, host: usize) -> String {
+        read_log(&self.path("log", host), 1 << 20)
     }
 
     pub fn wait(&self, what: &str, is_so: impl Fn(&Self) -> bool) {
         let end = Instant::now() + TIMEOUT;
         while !is_so(self) {
-            let logs = || (1..=SPARE).map(|place| read_log(&self.path("log", place), 4_000)).collect::<Vec<_>>();
+            let logs = || (1..=SPARE).map(|host| read_log(&self.path("log", host), 4_000)).collect::<Vec<_>>();
             assert!(Instant::now() < end, "not seen: {what}\n{}\n{}", self.get(1, "/cluster"), logs().join("\n---\n"));
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -147,8 +147,8 @@ impl Cluster {
         numbers
     }
 
-    fn recover(&self, place: usize, flags: &[&str]) -> (bool, String) {
-        let config = self.path("config", place).display().to_string();
+    fn recover(&self, host: usize, flags: &[&str]) -> (bool, String) {
+        let config = self.path("config", host).display().to_string();
         run(&[&["cluster", "recover", "--config", &config], flags].concat(), "")
     }
 }

@@ -13,7 +13,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use tempfile::TempDir;
 
 /// The tests run one at a time, since each check starts as many processes as there are processors.
-static TURN: Mutex<()> = Mutex::new(());
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
 
 /// The rules that this build cannot check completely.
 const UNCHECKED: &[&str] = if cfg!(all(target_os = "linux", not(feature = "portable"))) {
@@ -22,7 +22,7 @@ const UNCHECKED: &[&str] = if cfg!(all(target_os = "linux", not(feature = "porta
     &["p04", "p05", "p06", "k06", "k08", "k09", "d05", "d07", "d08", "d09", "d11", "d13"]
 };
 
-fn place() -> TempDir {
+fn scratch() -> TempDir {
     tempfile::tempdir().expect("a directory for temporary files is there")
 }
 
@@ -47,13 +47,13 @@ fn compile(file: &Path, into: &Path) {
 }
 
 /// Builds the project `mine`. Cargo sets CFLAGS for the broker, which would replace the project's optimisation.
-fn make(place: &Path) -> Output {
-    Command::new("make").args(["-C", "mine"]).env_remove("CFLAGS").current_dir(place).output().expect("make runs")
+fn make(scratch: &Path) -> Output {
+    Command::new("make").args(["-C", "mine"]).env_remove("CFLAGS").current_dir(scratch).output().expect("make runs")
 }
 
 /// Runs the check. Returns the exit code and the JSON output.
 fn check(library: &Path, options: &str, rules: &[&str]) -> (Option<i32>, Value) {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
     let mut command = Command::new(optimised());
     command.args(["plugin", "check", "--json", "--no-bench", "--engine-options", options]).arg(library);
     command.args(rules.iter().flat_map(|rule| ["--rule", rule]));
@@ -79,24 +79,24 @@ fn allowed(reported: &Value) -> Vec<&str> {
 }
 
 static WRONG: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
-    let place = place();
-    let library = place.path().join("kit.so");
+    let scratch = scratch();
+    let library = scratch.path().join("kit.so");
     compile(&source("plugins/check/tests/wrong/kit.c"), &library);
-    (place, library)
+    (scratch, library)
 });
 
 #[test]
 fn a_project_begun_in_c_builds_and_passes_all_rules() {
-    let place = place();
+    let scratch = scratch();
     let chronik = |arguments: &[&str]| {
         let output =
-            Command::new(optimised()).args(arguments).current_dir(place.path()).output().expect("chronik runs");
+            Command::new(optimised()).args(arguments).current_dir(scratch.path()).output().expect("chronik runs");
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     };
     assert_eq!(chronik(&["plugin", "new", "mine"]), (Some(0), String::new()));
-    let made = make(place.path());
+    let made = make(scratch.path());
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let (code, reported) = check(&place.path().join("mine/mine.so"), "{}", &[]);
+    let (code, reported) = check(&scratch.path().join("mine/mine.so"), "{}", &[]);
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!(code, Some(0));
     assert_eq!(reported["engine"]["name"], "mine");
@@ -116,20 +116,20 @@ fn a_project_begun_in_c_builds_and_passes_all_rules() {
 #[test]
 #[ignore = "builds a separate project with optimizations"]
 fn a_project_begun_in_rust_builds_and_passes_all_rules() {
-    let place = place();
+    let scratch = scratch();
     let sdk = source("plugins/sdk");
     let new = Command::new(optimised())
         .args(["plugin", "new", "mine", "--lang", "rust", "--sdk"])
         .arg(&sdk)
-        .current_dir(place.path())
+        .current_dir(scratch.path())
         .output()
         .expect("chronik runs");
     assert!(new.status.success(), "{}", String::from_utf8_lossy(&new.stderr));
     // The versions that the workspace is tested with, not those of the day.
-    fs::copy(source("Cargo.lock"), place.path().join("mine/Cargo.lock")).expect("the workspace is locked");
-    let made = make(place.path());
+    fs::copy(source("Cargo.lock"), scratch.path().join("mine/Cargo.lock")).expect("the workspace is locked");
+    let made = make(scratch.path());
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    let (code, reported) = check(&place.path().join("mine/mine.so"), "{}", &[]);
+    let (code, reported) = check(&scratch.path().join("mine/mine.so"), "{}", &[]);
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!((code, &reported["engine"]["name"]), (Some(0), &Value::from("mine")));
     let kept = with_verdict(&reported, "kept");
@@ -225,7 +225,7 @@ fn each_faulty_plugin_fails_a_rule_of_the_matching_class() {
 
 #[test]
 fn wrong_repairs_are_detected_by_the_rules_about_damage() {
-    let place = place();
+    let scratch = scratch();
     let right = fs::read_to_string(source("plugins/examples/plain-c/plain.c")).expect("the example is there");
     let build = |name: &str, changes: &[(&str, &str)]| {
         let mut text = right.clone();
@@ -233,7 +233,7 @@ fn wrong_repairs_are_detected_by_the_rules_about_damage() {
             assert_eq!(right.matches(from).count(), 1, "the example has changed: {from}");
             text = text.replace(from, to);
         }
-        let file = place.path().join(name);
+        let file = scratch.path().join(name);
         fs::write(&file, text).expect("written");
         let library = file.with_extension("so");
         compile(&file, &library);
@@ -289,8 +289,8 @@ fn a_broken_rule_names_its_values_its_calls_and_the_sentence_of_the_header() {
 
 #[test]
 fn invalid_libraries_are_reported_without_further_checks() {
-    let place = place();
-    let file = place.path().join("text.so");
+    let scratch = scratch();
+    let file = scratch.path().join("text.so");
     fs::write(&file, "no library").expect("written");
     let (code, reported) = check(&file, "{}", &[]);
     let broken = with_verdict(&reported, "broken");
@@ -313,8 +313,8 @@ fn guide() -> String {
 
 #[test]
 fn the_commands_of_the_guide_work() {
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let place = place();
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+    let scratch = scratch();
     // Use free ports instead of the default ones, which may be in use.
     let free = || format!("127.0.0.1:{}", chronik_kit::ports::free_port().expect("a free port"));
     let (kafka, admin) = (free(), free());
@@ -325,7 +325,7 @@ fn the_commands_of_the_guide_work() {
     let script = format!("trap 'kill $! 2>/dev/null || :' EXIT\n{}", guide());
     let output = Command::new("timeout")
         .args(["240", "sh", "-e", "-c", &script])
-        .current_dir(place.path())
+        .current_dir(scratch.path())
         .env("PATH", path)
         .env_remove("CFLAGS")
         .env("CHRONIK_KAFKA__LISTEN", &kafka)

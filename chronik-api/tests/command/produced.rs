@@ -102,8 +102,8 @@ async fn keys_follow_added_partitions_and_a_topic_that_was_created_again() {
     let lines = |value: &str| (0..20).map(|key| format!("{key}:{value}\n")).collect::<String>();
     let assert_placed = |records: String, value: &str, partitions| {
         let found: BTreeSet<_> = records.lines().filter(|line| line.ends_with(value)).map(str::to_owned).collect();
-        let place = |key: i32| format!("{},{key},{value}", partition_of_key(key.to_string().as_bytes(), partitions));
-        assert_eq!(found, (0..20).map(place).collect());
+        let line_of = |key: i32| format!("{},{key},{value}", partition_of_key(key.to_string().as_bytes(), partitions));
+        assert_eq!(found, (0..20).map(line_of).collect());
     };
     run(&broker, "topic create t --partitions 1", "");
     let mut pipe = Pipe::open(&broker, "t -k :");
@@ -242,8 +242,8 @@ async fn a_pipe_of_json_copies_records_exactly() {
     }
     let (original, mut client) = (builder.build(), Client::to(&broker).await);
     assert_eq!(client.produce("from", -1, sealed(original.clone())).await.error_code, 0);
-    let place = tempfile::tempdir().expect("a directory");
-    let file = place.path().join("records");
+    let scratch = tempfile::tempdir().expect("a directory");
+    let file = scratch.path().join("records");
     std::fs::write(&file, dump(&broker, "from")).expect("written");
     run(&broker, &format!("produce to --input json --file {}", file.display()), "");
     let mut copy = client.fetch("to", 0, 0).await.records.expect("there are records").to_bytes();
@@ -309,10 +309,10 @@ async fn the_commands_of_the_manual_replay_each_dead_letter_once() {
     let section = include_str!("../../docs/produce.md").split_once("## Replay dead letters").expect("a section").1;
     let script = section.split("```").nth(1).and_then(|block| block.strip_prefix("sh")).expect("a script");
     let script = format!("set -e; chronik() {{ \"$BINARY\" \"$@\" --bootstrap {}; }}{script}", broker.address);
-    let place = tempfile::tempdir().expect("a directory");
+    let scratch = tempfile::tempdir().expect("a directory");
     for _ in 0..2 {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &script]).env("BINARY", env!("CARGO_BIN_EXE_chronik")).current_dir(place.path());
+        shell.args(["-c", &script]).env("BINARY", env!("CARGO_BIN_EXE_chronik")).current_dir(scratch.path());
         let output = shell.output().expect("a shell");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }

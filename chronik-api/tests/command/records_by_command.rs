@@ -60,8 +60,8 @@ async fn all_lines_before_a_bad_one_are_written() {
         keys.sort_unstable();
         assert_eq!(keys, (1..=100).collect::<Vec<_>>(), "{topic}: {said}");
     }
-    let place = tempfile::tempdir().expect("a directory");
-    let file = place.path().join("lines").display().to_string();
+    let scratch = tempfile::tempdir().expect("a directory");
+    let file = scratch.path().join("lines").display().to_string();
     std::fs::write(&file, format!("a\n{}\nb\n", "x".repeat(2_000))).expect("written");
     let Done(code, _, said) = chronik(&broker, &["produce", "small", "--file", &file], b"");
     assert_eq!(code, Some(1), "{said}");
@@ -207,22 +207,22 @@ fn segment_with(folder: &Path, value: &str) -> Option<PathBuf> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_partition_that_cannot_be_read_does_not_stop_the_others() {
-    let place = tempfile::tempdir().expect("a directory");
-    let broker = start(on_disk(place.path())).await;
+    let scratch = tempfile::tempdir().expect("a directory");
+    let broker = start(on_disk(scratch.path())).await;
     Client::to(&broker).await.create_topic("t", 3, &[]).await;
     for (partition, value) in [("0", "left"), ("1", "broken"), ("1", "broken"), ("1", "broken"), ("2", "right")] {
         let Done(code, _, why) = chronik(&broker, &["produce", "t", "-p", partition], value.as_bytes());
         assert_eq!(code, Some(0), "{why}");
     }
     broker.stop().await;
-    let segment = segment_with(place.path(), "broken").expect("its file");
+    let segment = segment_with(scratch.path(), "broken").expect("its file");
     let mut bytes = std::fs::read(&segment).expect("readable");
     // In the engine's header before the last of three equal records, which is verified when the log is opened.
     let at = bytes.len() - bytes.len() / 3 + 10;
     bytes[at] ^= 1;
     std::fs::write(&segment, bytes).expect("written");
 
-    let broker = start(on_disk(place.path())).await;
+    let broker = start(on_disk(scratch.path())).await;
     let all = ["consume", "t", "--from-beginning", "--exit-at-end", "--timeout", "2"];
     for more in [&[][..], &["--group", "readers"]] {
         let Done(code, printed, said) = chronik(&broker, &[&all[..], more].concat(), b"");

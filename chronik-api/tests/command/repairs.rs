@@ -69,13 +69,13 @@ pub fn find(path: &Path, text: &str) -> Option<(PathBuf, usize)> {
     Some((path.to_owned(), bytes.len() - rest.len() - 1))
 }
 
-pub fn place(nodes: &Nodes, node: usize, record: usize) -> (PathBuf, usize) {
+pub fn position_of(nodes: &Nodes, node: usize, record: usize) -> (PathBuf, usize) {
     find(&nodes.path(node, "data"), &format!("record-{record:02}")).expect("the node has the record")
 }
 
 /// A byte in the header of a record's frame, after its magic and checksum. The record must be in the first segment.
 fn in_header(nodes: &Nodes, node: usize, record: usize) -> (PathBuf, usize) {
-    let path = place(nodes, node, record).0;
+    let path = position_of(nodes, node, record).0;
     let bytes = fs::read(&path).expect("it exists");
     let mut headers = (0..bytes.len()).filter(|at| bytes[*at..].starts_with(FRAME_MAGIC));
     (path, headers.nth(record).expect("each record has a frame") + 8)
@@ -115,7 +115,7 @@ fn assert_repaired(nodes: &Nodes) {
     assert!(nodes.records("t") == records(0..25));
     healthy(nodes);
     assert_eq!(scrub(nodes), json!([[], [], []]));
-    nodes.ids().for_each(|node| (0..25).step_by(2).for_each(|record| _ = place(nodes, node, record)));
+    nodes.ids().for_each(|node| (0..25).step_by(2).for_each(|record| _ = position_of(nodes, node, record)));
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn three_replicas_that_are_damaged_in_one_segment_repair_each_other() {
     // A sealed segment, and the one that is written.
     for first in [2, 20] {
         while_stopped(&mut nodes, |nodes| {
-            nodes.ids().for_each(|node| spoil(place(nodes, node, first + 2 * (node - 1))))
+            nodes.ids().for_each(|node| spoil(position_of(nodes, node, first + 2 * (node - 1))))
         });
         assert!(nodes.records("t") == records(0..25));
         scrub(&nodes);
@@ -135,7 +135,7 @@ fn three_replicas_that_are_damaged_in_one_segment_repair_each_other() {
 #[test]
 fn replicas_are_removed_only_after_the_leader_is_intact() {
     let mut nodes = filled(3, NO_SCRUB, "segment.bytes=1048576 --config min.insync.replicas=1");
-    while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(place(nodes, node, 2 * node))));
+    while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(position_of(nodes, node, 2 * node))));
     healthy(&nodes);
     nodes.run("topic replicas t 1 --reduce", "");
     assert!(nodes.records("t") == records(0..25));
@@ -170,7 +170,7 @@ fn a_compacted_log_takes_other_batches_only_instead_of_giving_them_up() {
 #[test]
 fn a_compacted_log_takes_identical_batches() {
     let mut nodes = compacted();
-    while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(place(nodes, node, 2 * node))));
+    while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(position_of(nodes, node, 2 * node))));
     scrub(&nodes);
     assert_repaired(&nodes);
 }
@@ -181,7 +181,7 @@ async fn a_leader_that_cannot_repair_itself_hands_over_and_stays_in_sync() {
     let leader = nodes.settled("t").await;
     let absent = if leader == 3 { 2 } else { 3 };
     assert!(nodes.process(absent).terminate(TIMEOUT).is_some());
-    spoil(place(&nodes, leader, 4));
+    spoil(position_of(&nodes, leader, 4));
     assert!(nodes.records("t") == records(0..25));
     write(&nodes, 25..26);
     let before = nodes.partition(1, "t").await;
@@ -213,12 +213,12 @@ fn missing_segments_are_copied_from_other_replicas() {
     let mut nodes = in_segments(3);
     while_stopped(&mut nodes, |nodes| {
         for (node, record) in [(1, 0), (2, 15), (3, 0)] {
-            fs::remove_file(place(nodes, node, record).0).expect("removed");
+            fs::remove_file(position_of(nodes, node, record).0).expect("removed");
         }
     });
     scrub(&nodes);
     assert_repaired(&nodes);
-    fs::remove_file(place(&nodes, 2, 0).0).expect("removed");
+    fs::remove_file(position_of(&nodes, 2, 0).0).expect("removed");
     scrub(&nodes);
     assert_repaired(&nodes);
 }
@@ -227,9 +227,9 @@ fn missing_segments_are_copied_from_other_replicas() {
 fn a_shortened_segment_keeps_its_only_copies() {
     let mut nodes = in_segments(3);
     while_stopped(&mut nodes, |nodes| {
-        shorten(place(nodes, 1, 8));
-        fs::write(place(nodes, 2, 15).0, "").expect("emptied");
-        [2, 3].into_iter().for_each(|node| spoil(place(nodes, node, 2)));
+        shorten(position_of(nodes, 1, 8));
+        fs::write(position_of(nodes, 2, 15).0, "").expect("emptied");
+        [2, 3].into_iter().for_each(|node| spoil(position_of(nodes, node, 2)));
     });
     assert!(nodes.records("t") == records(0..25));
     scrub(&nodes);
@@ -242,8 +242,8 @@ fn a_log_with_a_damaged_end_keeps_its_only_copies() {
     let removal: fn((PathBuf, usize)) = |(path, _)| fs::remove_file(path).expect("removed");
     for (change, record) in [(removal, 20), (shorten, 23), (shorten, 20)] {
         while_stopped(&mut nodes, |nodes| {
-            change(place(nodes, 2, record));
-            [1, 3].into_iter().for_each(|node| spoil(place(nodes, node, 2)));
+            change(position_of(nodes, 2, record));
+            [1, 3].into_iter().for_each(|node| spoil(position_of(nodes, node, 2)));
         });
         nodes.wait("all are repaired", || nodes.try_run("cluster scrub", "").is_ok());
         assert_repaired(&nodes);
@@ -261,7 +261,7 @@ async fn giving_up_the_end_of_an_only_copy_keeps_its_offsets_and_its_aborted_tra
     write(&nodes, 1..3);
     producer.end(false).await;
     all_ended(&mut nodes.client(1).await, "t", 4).await;
-    while_stopped(&mut nodes, |nodes| shorten(place(nodes, 1, 2)));
+    while_stopped(&mut nodes, |nodes| shorten(position_of(nodes, 1, 2)));
     nodes.wait_for_log(1, "`--serve-copy t` gives it up");
     assert!(nodes.process(1).terminate(TIMEOUT).is_some());
     nodes.start_with(1, &["--serve-copy", "t"]);
@@ -280,7 +280,7 @@ async fn giving_up_the_end_of_an_only_copy_keeps_its_offsets_and_its_aborted_tra
 #[tokio::test]
 async fn a_log_that_writes_need_is_filled_again_after_the_advised_change() {
     let nodes = filled(3, NO_SCRUB, "min.insync.replicas=3 --config chronik.storage=cold");
-    spoil(place(&nodes, nodes.settled("t").await, 4));
+    spoil(position_of(&nodes, nodes.settled("t").await, 4));
     assert!(nodes.try_run("cluster scrub t", "").is_err_and(|why| why.contains("lower min.insync.replicas")));
     nodes.run("topic configure t min.insync.replicas=2", "");
     assert_repaired(&nodes);
@@ -289,7 +289,7 @@ async fn a_log_that_writes_need_is_filled_again_after_the_advised_change() {
 #[test]
 fn the_background_check_repairs_records_that_no_client_reads() {
     let nodes = filled(3, "storage.scrub_interval_ms = 1000", "segment.bytes=1048576");
-    spoil(place(&nodes, 2, 4));
+    spoil(position_of(&nodes, 2, 4));
     nodes.wait_for_log(2, "a damaged segment was repaired");
     assert_repaired(&nodes);
 }
@@ -297,7 +297,7 @@ fn the_background_check_repairs_records_that_no_client_reads() {
 #[test]
 fn the_log_of_a_plugin_is_filled_again() {
     let nodes = filled(3, NO_SCRUB, "chronik.storage=cold");
-    spoil(place(&nodes, 2, 4));
+    spoil(position_of(&nodes, 2, 4));
     assert_eq!(scrub(&nodes), json!([[], [[4, 4]], []]));
     assert_repaired(&nodes);
 }
@@ -306,7 +306,7 @@ fn the_log_of_a_plugin_is_filled_again() {
 fn records_without_an_intact_copy_are_named_until_they_are_given_up() {
     for count in [1, 3] {
         let mut nodes = in_segments(count);
-        while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(place(nodes, node, 4))));
+        while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(position_of(nodes, node, 4))));
         let why = nodes.try_run("cluster scrub t", "").expect_err("damage is left");
         assert!(why.contains("chronik cluster scrub t --give-up"), "{why}");
         let problem = format!("Records of t-0 are damaged or missing on node {count}: offset");
@@ -327,7 +327,7 @@ fn records_without_an_intact_copy_are_named_until_they_are_given_up() {
 fn an_only_copy_without_its_first_segment_serves_the_rest_and_names_the_gap() {
     let mut nodes = in_segments(1);
     nodes.run("topic delete-records t --partition 0 --before-offset 5", "");
-    let files = [0, 10].map(|first| (place(&nodes, 1, first + 9).0, nodes.path(1, &format!("kept-{first}"))));
+    let files = [0, 10].map(|first| (position_of(&nodes, 1, first + 9).0, nodes.path(1, &format!("kept-{first}"))));
     while_stopped(&mut nodes, |_| {
         for (file, kept) in &files {
             fs::rename(file, kept).and_then(|()| fs::remove_file(file.with_extension("index"))).expect("moved");
@@ -347,7 +347,7 @@ fn an_only_copy_without_its_first_segment_serves_the_rest_and_names_the_gap() {
 fn followers_that_wait_at_damage_cause_few_reads_until_it_is_given_up() {
     let mut nodes = in_segments(3);
     [2, 3, 1].into_iter().for_each(|node| assert!(nodes.process(node).terminate(TIMEOUT).is_some()));
-    spoil(place(&nodes, 1, 4));
+    spoil(position_of(&nodes, 1, 4));
     [2, 3].into_iter().for_each(|node| fs::remove_dir_all(nodes.path(node, "data/logs")).expect("removed"));
     nodes.start_all();
     nodes.wait_for_log(1, "No replica has a usable copy");
@@ -366,7 +366,7 @@ async fn a_damaged_leader_hands_over_to_fill_a_new_disk() {
     let follower = if leader == 3 { 2 } else { 3 };
     assert!(nodes.process(follower).terminate(TIMEOUT).is_some());
     fs::remove_dir_all(nodes.path(follower, "data/plugins")).expect("removed");
-    spoil(place(&nodes, leader, 4));
+    spoil(position_of(&nodes, leader, 4));
     nodes.start(follower);
     assert_repaired(&nodes);
 }
@@ -412,10 +412,10 @@ fn the_last_electable_replica_does_not_lead_without_its_log() {
 fn records_that_may_be_intact_behind_read_errors_are_not_given_up() {
     for count in [1, 3] {
         let mut nodes = in_segments(count);
-        while_stopped(&mut nodes, |nodes| (2..=count).for_each(|node| spoil(place(nodes, node, 4))));
+        while_stopped(&mut nodes, |nodes| (2..=count).for_each(|node| spoil(position_of(nodes, node, 4))));
         healthy(&nodes);
         // A link to itself cannot be opened.
-        let (file, kept) = (place(&nodes, 1, 4).0, nodes.path(1, "kept"));
+        let (file, kept) = (position_of(&nodes, 1, 4).0, nodes.path(1, "kept"));
         fs::rename(&file, &kept).and_then(|()| std::os::unix::fs::symlink(&file, &file)).expect("replaced");
         let why = nodes.try_run("cluster scrub t --give-up", "").expect_err("refused");
         assert!(why.contains("returns errors for reads"), "{why}");

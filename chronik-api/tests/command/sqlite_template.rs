@@ -22,26 +22,28 @@ const EMPTY_DATABASE_BYTES_MAX: u64 = 64 << 10;
 
 /// The bytes of the project's library. A static directory would never be removed.
 static LIBRARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
-    let place = place();
-    output(Command::new(optimised()).args(["plugin", "new", "mine", "--template", "sqlite"]).current_dir(place.path()));
-    output(Command::new("make").args(["-C", "mine", "CFLAGS=-O2 -Werror"]).current_dir(place.path()));
-    fs::read(place.path().join("mine/mine.so")).expect("it is built")
+    let scratch = scratch();
+    output(
+        Command::new(optimised()).args(["plugin", "new", "mine", "--template", "sqlite"]).current_dir(scratch.path()),
+    );
+    output(Command::new("make").args(["-C", "mine", "CFLAGS=-O2 -Werror"]).current_dir(scratch.path()));
+    fs::read(scratch.path().join("mine/mine.so")).expect("it is built")
 });
 
-fn place() -> TempDir {
+fn scratch() -> TempDir {
     tempfile::tempdir().expect("a directory for temporary files is there")
 }
 
 /// A copy of the library, and the directory with which it is removed.
 fn library() -> (TempDir, PathBuf) {
-    let place = place();
-    let library = place.path().join("mine.so");
+    let scratch = scratch();
+    let library = scratch.path().join("mine.so");
     fs::write(&library, &*LIBRARY).expect("written");
     // A broker loads nothing that others may change.
-    for path in [place.path(), library.as_path()] {
+    for path in [scratch.path(), library.as_path()] {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("it is this user's");
     }
-    (place, library)
+    (scratch, library)
 }
 
 /// The standard output of a command that must succeed.
@@ -53,7 +55,7 @@ fn output(command: &mut Command) -> String {
 }
 
 fn start(directory: &Path) -> PluginEngine {
-    let (_place, library) = library();
+    let (_scratch, library) = library();
     PluginEngine::start(PluginOptions::new(library, directory.to_owned())).expect("the plug-in starts")
 }
 
@@ -80,14 +82,14 @@ fn database_bytes(directory: &Path) -> u64 {
 
 /// The files as they would be after a kill.
 fn copy_of(directory: &Path) -> TempDir {
-    let copy = place();
+    let copy = scratch();
     copy_tree(directory, copy.path()).expect("copied");
     copy
 }
 
 #[test]
 fn the_project_passes_all_rules_and_allows_all_settings() {
-    let (_place, library) = library();
+    let (_scratch, library) = library();
     let report = output(Command::new(optimised()).args(["plugin", "check", "--json", "--no-bench"]).arg(library));
     let report: Value = serde_json::from_str(&report).expect("JSON");
     assert_eq!(report["engine"]["name"], "mine");
@@ -110,8 +112,8 @@ fn the_project_passes_all_rules_and_allows_all_settings() {
 
 #[test]
 fn a_compacted_topic_keeps_its_last_values_after_a_kill() {
-    let place = place();
-    let (_place_of_library, library) = library();
+    let scratch = scratch();
+    let (_library_scratch, library) = library();
     let path = format!("storage.plugin.path={}", library.display());
     let settings = ["storage.engine=plugin", path.as_str()];
     let chronik = |broker: &Broker, arguments: &str| {
@@ -119,17 +121,17 @@ fn a_compacted_topic_keeps_its_last_values_after_a_kill() {
         command.args(arguments.split(' ')).args(["--bootstrap", &broker.address.to_string()]);
         command
     };
-    let broker = Broker::start_optimised(place.path(), &settings);
+    let broker = Broker::start_optimised(scratch.path(), &settings);
     output(&mut chronik(&broker, "topic create prices --partitions 1 --config cleanup.policy=compact"));
     for round in 1..=3 {
-        let input = place.path().join("input");
+        let input = scratch.path().join("input");
         fs::write(&input, format!("apples:{round}\npears:{round}0\n")).expect("written");
         output(chronik(&broker, "produce prices --key-separator :").stdin(fs::File::open(input).expect("it is there")));
     }
     output(&mut chronik(&broker, "topic compact prices --wait"));
     drop(broker);
 
-    let broker = Broker::start_optimised(place.path(), &settings);
+    let broker = Broker::start_optimised(scratch.path(), &settings);
     let records = output(&mut chronik(&broker, r"consume prices --from-beginning --exit-at-end --format %o:%k=%v\n"));
     assert_eq!(records, "4:apples=3\n5:pears=30\n");
     assert!(output(&mut chronik(&broker, "topic describe prices")).contains("chronik.storage.survives = power-loss"));
@@ -138,20 +140,20 @@ fn a_compacted_topic_keeps_its_last_values_after_a_kill() {
 
 #[tokio::test]
 async fn the_space_of_deleted_segments_returns_to_the_device() {
-    let place = place();
-    let engine = start(place.path());
+    let scratch = scratch();
+    let engine = start(scratch.path());
     let log = open(&engine).await.expect("created");
     append(&log, 100).await;
-    assert!(database_bytes(place.path()) > 50 * RUN_BYTES as u64);
+    assert!(database_bytes(scratch.path()) > 50 * RUN_BYTES as u64);
     Pending::start(|done| log.wal.truncate_prefix(Offset(100), done)).await.expect("truncated");
-    Wait::at_most(TIMEOUT).until("the file shrinks", || database_bytes(place.path()) < EMPTY_DATABASE_BYTES_MAX);
+    Wait::at_most(TIMEOUT).until("the file shrinks", || database_bytes(scratch.path()) < EMPTY_DATABASE_BYTES_MAX);
     engine.close().await.expect("closed");
 }
 
 #[tokio::test]
 async fn the_rows_of_an_interrupted_replacement_are_deleted() {
-    let place = place();
-    let engine = start(place.path());
+    let scratch = scratch();
+    let engine = start(scratch.path());
     let log = open(&engine).await.expect("created");
     log.append(run_of(0, 10, 0, 0, 7)).await;
     log.sync().await;
@@ -161,7 +163,7 @@ async fn the_rows_of_an_interrupted_replacement_are_deleted() {
     for base in 0..10 {
         replacement.append(run_of(base, 1, 0, 0, RUN_BYTES)).expect("added");
     }
-    let killed = copy_of(place.path());
+    let killed = copy_of(scratch.path());
     drop(replacement);
     engine.close().await.expect("closed");
 
@@ -177,13 +179,13 @@ async fn the_rows_of_an_interrupted_replacement_are_deleted() {
 /// SQLite's shell deletes that file when it ends.
 #[tokio::test]
 async fn a_closed_log_opens_without_its_write_ahead_log() {
-    let place = place();
-    let engine = start(place.path());
+    let scratch = scratch();
+    let engine = start(scratch.path());
     append(&open(&engine).await.expect("created"), 2).await;
     engine.close().await.expect("closed");
-    fs::remove_file(file_of_log(place.path(), "log.db-wal")).expect("removed");
+    fs::remove_file(file_of_log(scratch.path(), "log.db-wal")).expect("removed");
 
-    let engine = start(place.path());
+    let engine = start(scratch.path());
     let log = open(&engine).await.expect("opened");
     assert_eq!(log.read_all(Offset(0)).await.len(), 2 * RUN_BYTES);
     engine.close().await.expect("closed");
@@ -191,14 +193,14 @@ async fn a_closed_log_opens_without_its_write_ahead_log() {
 
 #[tokio::test]
 async fn damage_in_the_write_ahead_log_is_refused_if_it_was_synced_and_removed_otherwise() {
-    let place = place();
-    let engine = start(place.path());
+    let scratch = scratch();
+    let engine = start(scratch.path());
     let log = open(&engine).await.expect("created");
     append(&log, 2).await;
     log.sync().await;
     append(&log, 2).await;
     for (run, end) in [(1, None), (2, Some(Offset(2))), (3, Some(Offset(3)))] {
-        let killed = copy_of(place.path());
+        let killed = copy_of(scratch.path());
         let file = file_of_log(killed.path(), "log.db-wal");
         let mut content = fs::read(&file).expect("read");
         // The middle of the run's transaction; the four are about equally long.

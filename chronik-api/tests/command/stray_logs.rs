@@ -130,16 +130,16 @@ fn a_broker_without_its_metadata_log_does_not_start_beside_its_former_logs() {
 }
 
 #[test]
-fn a_running_broker_marks_its_logs() {
+fn a_running_broker_writes_the_identities_of_its_logs() {
     let dir = tempfile::tempdir().expect("a directory");
     let broker = start(dir.path(), &[]);
     run(&broker, "topic create t --partitions 300", "");
-    let is_marked = |log: &String| {
+    let has_identity = |log: &String| {
         let control = fs::read(dir.path().join("data/logs").join(log).join("control")).unwrap_or_default();
         String::from_utf8_lossy(&control).contains("log.mark")
     };
     let began = Instant::now();
-    while logs(dir.path()).iter().filter(|log| is_marked(log)).count() < 300 {
+    while logs(dir.path()).iter().filter(|log| has_identity(log)).count() < 300 {
         assert!(began.elapsed() < TIMEOUT, "some logs have no mark");
         std::thread::sleep(Duration::from_millis(50));
     }
@@ -237,11 +237,11 @@ fn the_template_keeps_the_records_of_a_log_that_it_does_not_find() {
 }
 
 #[test]
-fn notes_of_format_1_are_read_and_those_of_later_formats_are_refused() {
+fn state_files_of_format_1_are_read_and_those_of_later_formats_are_refused() {
     let mut nodes = crate::isolation::nodes::Nodes::new(1);
     let (dir, log) = (&nodes.path(1, ""), with_topic(&nodes.path(1, "")));
     let topic = log.trim_end_matches("-0");
-    let notes = [
+    let state_files = [
         ("created-logs.json", format!(r#"{{"{topic}":[0]}}"#)),
         ("marked-logs.json", format!(r#"["{log}"]"#)),
         ("scrub.json", r#"{"position":null,"checked_at_ms":1,"damaged":[]}"#.into()),
@@ -250,7 +250,7 @@ fn notes_of_format_1_are_read_and_those_of_later_formats_are_refused() {
         ("lost-ends.json", format!(r#"["{log}"]"#)),
     ];
     nodes.configure("", None);
-    for (name, content) in notes {
+    for (name, content) in state_files {
         let (path, later) = (dir.join("data").join(name), r#"{"format":2}"#);
         fs::write(&path, later).expect("written");
         nodes.start(1);

@@ -44,7 +44,7 @@ async fn an_upgrade_is_shown_with_its_age_until_the_command_finalizes_it() {
     let (dir, other_dir) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
     let (broker, other) = (start_in(dir.path()).await, start_in(other_dir.path()).await);
     let file = dir.path().join("unfinalized.json");
-    let note = || serde_json::from_slice::<Value>(&std::fs::read(&file).ok()?).ok();
+    let state_file = || serde_json::from_slice::<Value>(&std::fs::read(&file).ok()?).ok();
     let release = format!("1 {} ", env!("CARGO_PKG_VERSION"));
     assert_has(&shown(&broker, &["--finalize"]), &[&release, "All features of this release are finalized."]);
     assert!(!file.exists());
@@ -61,11 +61,11 @@ async fn an_upgrade_is_shown_with_its_age_until_the_command_finalizes_it() {
         ["less than a day ago", "group.version 0 1 group.protocol=consumer", "share.version 0 2", "ends the way back"];
     assert_has(&shown(&broker, &[]), &left);
     assert!(!broker.get("/cluster").await.contains("upgrade_not_finalized"));
-    until("the time is noted", async || note().is_some()).await;
+    until("the time is noted", async || state_file().is_some()).await;
     broker.stop().await;
 
     // Twelve days later, a restart has finalized nothing and knows the time.
-    let mut earlier = note().expect("it is there");
+    let mut earlier = state_file().expect("it is there");
     earlier["since_ms"] = json!(now_ms() - 12 * DAY_MS - 60_000);
     std::fs::write(&file, earlier.to_string()).expect("written");
     let broker = start_in(dir.path()).await;

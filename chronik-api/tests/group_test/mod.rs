@@ -120,7 +120,7 @@ impl GroupTest {
     }
 
     /// Sends the join request of a new member on its own connection. The response is still pending.
-    pub async fn newcomer(&mut self) -> (Client, String) {
+    pub async fn new_member(&mut self) -> (Client, String) {
         let mut own = Client::to(&self.broker).await;
         let given = own.ask(join("")).await;
         assert_eq!(given.error_code, ErrorCode::MEMBER_ID_REQUIRED.0);
@@ -131,7 +131,7 @@ impl GroupTest {
 
     /// Creates a stable group with one member. Returns its connection, member id and generation.
     pub async fn alone(&mut self) -> (Client, String, i32) {
-        let (mut own, id) = self.newcomer().await;
+        let (mut own, id) = self.new_member().await;
         let joined = joined(&mut own).await;
         assert_eq!((joined.error_code, &*joined.leader), (0, id.as_str()));
         let synced = own.ask(sync(&id, joined.generation_id, &[(&id, "all")])).await;

@@ -205,7 +205,7 @@ impl Three {
                 is_replaceable: false,
                 may_create: true,
                 is_only_copy: false,
-                marks: Default::default(),
+                undo_state: Default::default(),
                 outcomes: Default::default(),
                 tier: None,
                 mirrored: None,

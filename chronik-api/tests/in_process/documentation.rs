@@ -267,10 +267,10 @@ fn the_manual_names_only_loggers_that_exist() {
 
 #[test]
 fn the_list_of_the_files_of_a_data_directory_has_all_small_files() {
-    use chronik_replicas::engines::notes::{NOTES, OTHER_FILES};
+    use chronik_replicas::engines::state_files::{OTHER_FILES, STATE_FILES};
     let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../storage/segment/README.md"))
         .expect("it exists");
-    for name in NOTES.iter().chain(OTHER_FILES) {
+    for name in STATE_FILES.iter().chain(OTHER_FILES) {
         assert!(page.contains(&format!("{name}`")), "{name}");
     }
 }

@@ -13,7 +13,7 @@ async fn a_third_member_causes_a_rebalance() {
     let (mut a, a_id, first) = test.alone().await;
     assert!(a_id.starts_with("admin-story-"), "{a_id}");
 
-    let (mut b, b_id) = test.newcomer().await;
+    let (mut b, b_id) = test.new_member().await;
     test.until("PreparingRebalance").await;
     assert_eq!(test.heartbeat(&a_id, first, None).await, ErrorCode::REBALANCE_IN_PROGRESS);
     assert_eq!(test.commit(&a_id, first, 5).await, ErrorCode::NONE, "commits succeed until the rebalance");
@@ -65,7 +65,7 @@ async fn a_third_member_causes_a_rebalance() {
 async fn cooperative_members_revoke_partitions_in_one_rebalance_and_assign_them_in_the_next() {
     let mut test = GroupTest::new(at_once).await;
     let (mut a, a_id, first) = test.alone().await;
-    let (mut b, b_id) = test.newcomer().await;
+    let (mut b, b_id) = test.new_member().await;
     test.until("PreparingRebalance").await;
     a.send(9, 1, &join(&a_id)).await;
     joined(&mut a).await;
@@ -100,8 +100,8 @@ async fn joins_to_a_full_group_are_refused() {
     .await;
     let (_a, a_id, generation) = test.alone().await;
     let mut code = async |request: join_group::JoinGroupRequest| ErrorCode(test.client.ask(request).await.error_code);
-    for newcomer in [join(""), join("made-up"), join_as("i")] {
-        assert_eq!(code(newcomer).await, ErrorCode::GROUP_MAX_SIZE_REACHED);
+    for new_member in [join(""), join("made-up"), join_as("i")] {
+        assert_eq!(code(new_member).await, ErrorCode::GROUP_MAX_SIZE_REACHED);
     }
     assert_eq!(test.heartbeat(&a_id, generation, None).await, ErrorCode::NONE, "it never noticed");
     test.broker.stop().await;
@@ -227,7 +227,7 @@ async fn a_static_member_rejoins_and_its_duplicate_is_fenced() {
 #[tokio::test]
 async fn member_metadata_is_described_only_after_the_rebalance() {
     let mut test = GroupTest::new(at_once).await;
-    let (_own, id) = test.newcomer().await;
+    let (_own, id) = test.new_member().await;
     test.until("CompletingRebalance").await;
     let described = test.describe().await;
     assert_eq!((&*described.protocol_data, described.members.len()), ("", 1));

@@ -83,7 +83,7 @@ fn follows(partition: i32, epoch: i32, leader: Option<NodeId>) -> Assignment {
         is_replaceable: false,
         may_create: true,
         is_only_copy: false,
-        marks: Default::default(),
+        undo_state: Default::default(),
         outcomes: Default::default(),
         tier: None,
         mirrored: None,

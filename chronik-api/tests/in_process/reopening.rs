@@ -110,10 +110,10 @@ async fn append(partition: &Arc<Partition>, clock: Clock) -> Result<Offset, Stri
     let mut builder = Builder::new(clock.wall());
     builder.push(&RecordOut { value: Some(b"value"), ..RecordOut::default() });
     let batch = CheckedBatch::trusted(builder.build());
-    let (placed, ack) = partition.append(batch, Acks::All, clock.now()).map_err(|why| why.to_string())?;
+    let (info, ack) = partition.append(batch, Acks::All, clock.now()).map_err(|why| why.to_string())?;
     partition.write();
     let reported = tokio::time::timeout(TIMEOUT, ack.expect("it was asked for")).await.expect("it is told in time");
-    reported.expect("it is told").map_err(|why| why.to_string()).map(|()| placed.base_offset)
+    reported.expect("it is told").map_err(|why| why.to_string()).map(|()| info.base_offset)
 }
 
 #[tokio::test(flavor = "multi_thread")]

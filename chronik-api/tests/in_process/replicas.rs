@@ -201,7 +201,7 @@ impl Cluster {
             is_replaceable: NodeId(facts.leader) != node && !facts.in_sync.contains(&node.0),
             may_create: true,
             is_only_copy: false,
-            marks: Default::default(),
+            undo_state: Default::default(),
             outcomes: Default::default(),
             tier: None,
             mirrored: None,
@@ -450,8 +450,8 @@ async fn a_damaged_log_is_replaced_when_it_is_not_needed_and_its_files_are_kept(
     assert_eq!(cluster.values(2).await, ["a", "b", "c"]);
     assert_eq!(cluster.bytes(2).await, cluster.bytes(1).await);
     assert_eq!(cluster.nodes[&NodeId(2)].offline(), []);
-    let remains = segment.with_file_name("00000000000000000002.log.cut");
-    assert_eq!(std::fs::read(remains).expect("kept"), damaged[damaged.len() / 3 * 2..]);
+    let cut_file = segment.with_file_name("00000000000000000002.log.cut");
+    assert_eq!(std::fs::read(cut_file).expect("kept"), damaged[damaged.len() / 3 * 2..]);
     let copy = home.path().join(format!("{LOG}.damaged/00000000000000000000.log"));
     assert_eq!(std::fs::read(copy).expect("kept"), damaged, "the whole segment outlives the replica");
 }

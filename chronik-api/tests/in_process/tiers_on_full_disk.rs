@@ -46,7 +46,7 @@ async fn with_deleted_topic(store: &Path) -> (Running, Client, Uuid) {
 }
 
 /// Writes so many records that another deleted topic is erased.
-async fn make_room(client: &mut Client, records: i64) {
+async fn reclaim_space(client: &mut Client, records: i64) {
     for topic in ["local", "growing"] {
         client.create_topic(topic, 1, &[]).await;
     }
@@ -62,7 +62,7 @@ async fn a_deleted_topic_loses_only_the_local_copies_of_its_uploaded_records() {
     let store = tempfile::tempdir().expect("a directory");
     let (broker, mut client, tiered) = with_deleted_topic(store.path()).await;
     // These fit only without the uploaded records.
-    make_room(&mut client, 36).await;
+    reclaim_space(&mut client, 36).await;
     restore(&mut client, "tiered", tiered).await;
     until("the uploaded records are not local", async || {
         client.offset_at(11, "tiered", EARLIEST_LOCAL).await.offset == 8
@@ -93,7 +93,7 @@ async fn a_deleted_topic_keeps_its_local_records_while_the_store_is_another_one(
         })
     })
     .await;
-    make_room(&mut client, 28).await;
+    reclaim_space(&mut client, 28).await;
     restore(&mut client, "tiered", tiered).await;
     until("all records are local", async || client.offset_at(11, "tiered", EARLIEST_LOCAL).await.offset == 0).await;
     broker.stop().await;
@@ -106,7 +106,7 @@ async fn a_deleted_topic_keeps_the_local_records_of_a_lost_object() {
     let objects = crate::tiers::files(store.path());
     let second = objects.iter().filter(|path| path.to_string_lossy().contains("/records/")).nth(1);
     std::fs::remove_file(second.expect("four objects")).expect("removed");
-    make_room(&mut client, 30).await;
+    reclaim_space(&mut client, 30).await;
     restore(&mut client, "tiered", tiered).await;
     until("only the records of the first object are deleted", async || {
         client.offset_at(11, "tiered", EARLIEST_LOCAL).await.offset == 2

@@ -280,7 +280,7 @@ async fn a_batch_does_not_overtake_one_that_was_not_verified() {
 }
 
 /// Ends the producer's transaction in the partition, as the coordinator with this epoch does.
-async fn mark(producer: &mut Producer, coordinator_epoch: i32) -> ErrorCode {
+async fn write_marker(producer: &mut Producer, coordinator_epoch: i32) -> ErrorCode {
     let topic = write_txn_markers::WritableTxnMarkerTopic {
         name: "t".into(),
         partition_indexes: vec![0],
@@ -307,13 +307,13 @@ async fn a_late_marker_of_a_former_coordinator_does_not_end_the_next_transaction
     let mut producer = Producer::new(&broker, Protocol::V1).await;
     producer.write("t", &["a"]).await;
     for coordinator_epoch in [100, 200, 200] {
-        assert_eq!(mark(&mut producer, coordinator_epoch).await, ErrorCode::NONE);
+        assert_eq!(write_marker(&mut producer, coordinator_epoch).await, ErrorCode::NONE);
     }
     assert_eq!(all_ended(&mut other, "t", 4).await, [0]);
     assert_eq!(producer.send("t", &["b"]).await, ErrorCode::NONE, "the next transaction");
-    assert_eq!(mark(&mut producer, 100).await, ErrorCode::TRANSACTION_COORDINATOR_FENCED);
+    assert_eq!(write_marker(&mut producer, 100).await, ErrorCode::TRANSACTION_COORDINATOR_FENCED);
     assert_eq!(committed(&mut other, "t").await.0, 4, "it is still open");
-    assert_eq!(mark(&mut producer, 200).await, ErrorCode::NONE);
+    assert_eq!(write_marker(&mut producer, 200).await, ErrorCode::NONE);
     assert_eq!(all_ended(&mut other, "t", 6).await, [0, 4]);
     broker.stop().await;
 }

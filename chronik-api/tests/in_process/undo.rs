@@ -37,13 +37,13 @@ pub async fn restore(client: &mut Client, topic: &str, id: Uuid) {
 }
 
 async fn restorable(client: &mut Client) -> Vec<serde_json::Value> {
-    let kept = ListKept::decode(&client.ask(ListKept {}.encode()).await, ListKept::NAME).expect("it succeeds");
-    kept.iter().map(|kept| serde_json::json!(kept)).collect()
+    let soft_deleted = ListKept::decode(&client.ask(ListKept {}.encode()).await, ListKept::NAME).expect("it succeeds");
+    soft_deleted.iter().map(|soft_deleted| serde_json::json!(soft_deleted)).collect()
 }
 
 /// The names of the topics of which something can be restored.
 pub async fn listed(client: &mut Client) -> Vec<String> {
-    let name = |kept: &serde_json::Value| kept["topic"].as_str().expect("a name").to_owned();
+    let name = |soft_deleted: &serde_json::Value| soft_deleted["topic"].as_str().expect("a name").to_owned();
     let mut names: Vec<_> = restorable(client).await.iter().map(name).collect();
     names.sort();
     names
@@ -241,8 +241,8 @@ async fn what_the_data_set_keeps_is_restored() {
     let mut client = Client::to(&broker).await;
     assert_eq!(listed(&mut client).await, ["deleted", "shortened"]);
     assert_eq!(client.offset_at(8, "shortened", EARLIEST).await.offset, 10);
-    for kept in restorable(&mut client).await {
-        let text = |key: &str| kept[key].as_str().expect("a text");
+    for soft_deleted in restorable(&mut client).await {
+        let text = |key: &str| soft_deleted[key].as_str().expect("a text");
         let (topic, id) = (text("topic"), text("key").parse().expect("an id"));
         let restore = Command::Restore(id, Restore { replaces: false, allows_loss: false });
         send(&mut client, topic, if topic == "deleted" { restore } else { Command::RestoreRecords(id) }).await;
@@ -296,7 +296,7 @@ async fn the_space_is_freed_when_the_time_has_passed() {
 }
 
 #[tokio::test]
-async fn kept_data_is_erased_although_the_metadata_has_no_room_either() {
+async fn soft_deleted_data_is_erased_although_the_metadata_has_no_space_either() {
     let broker = start(|config| config.storage.memory.bytes = ByteSize(2 << 20)).await;
     let mut client = Client::to(&broker).await;
     for topic in ["deleted", "t"] {
@@ -322,7 +322,7 @@ async fn kept_data_is_erased_although_the_metadata_has_no_room_either() {
 }
 
 #[tokio::test]
-async fn the_oldest_kept_data_makes_room_before_writes_are_refused() {
+async fn the_oldest_soft_deleted_data_is_erased_before_writes_are_refused() {
     let broker = start(|config| config.storage.memory.bytes = ByteSize(20 << 20)).await;
     let mut client = Client::to(&broker).await;
     let value = "x".repeat(1_000_000);

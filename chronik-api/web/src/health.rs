@@ -84,13 +84,14 @@ pub fn check<'a>(
             (node, NodeAnswer { not_ready, failed_logs, unreachable: unreachable.into_iter().map(NodeId).collect() })
         };
         let image = broker.metadata.image();
-        let mut obstacles = peers.controller_client.as_ref().map(|client| client.obstacles()).unwrap_or_default();
+        let mut demotion_reasons =
+            peers.controller_client.as_ref().map(|client| client.demotion_reasons()).unwrap_or_default();
         if !shows(WILDCARD) {
             // An error of the storage may name a topic's file.
-            let texts = Arc::make_mut(&mut obstacles).brokers.values_mut().flat_map(|own| own.values_mut());
+            let texts = Arc::make_mut(&mut demotion_reasons).brokers.values_mut().flat_map(|own| own.values_mut());
             texts.for_each(|text| *text = "see `chronik cluster status`".into());
         }
-        let survey = Survey::new(&image, &voters, &reports.into_iter().map(answer).collect(), &obstacles);
+        let survey = Survey::new(&image, &voters, &reports.into_iter().map(answer).collect(), &demotion_reasons);
         let partitions = health::replicas(&image, &|topic| if shows(topic) { topic } else { "(hidden)" });
         let reasons = doubt.into_iter().chain(survey.reasons(&partitions, can_stop.map(NodeId)));
         // The node that is to stop may have the only intact copy of another node's damaged records.

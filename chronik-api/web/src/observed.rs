@@ -137,16 +137,16 @@ impl Observed {
     }
 
     /// Why other brokers should lead this one's partitions.
-    pub fn obstacles(&self) -> Vec<String> {
+    pub fn demotion_reasons(&self) -> Vec<String> {
         let Some((broker, cluster)) = self.broker().and_then(|broker| Some((broker, broker.cluster.as_ref()?))) else {
             return Vec::new();
         };
         let (node, image) = (broker.node, broker.metadata.image());
         let with_remedy =
-            |(obstacle, text): (&_, _)| format!("{text}. {}", chronik_core::problems::remedy_in(&image, *obstacle));
-        let mut all: Vec<String> = cluster.obstacles.subscribe().borrow().iter().map(with_remedy).collect();
-        let obstacles = cluster.controller_client.obstacles();
-        let cut = obstacles.cut_links.iter().filter(|(one, other)| [*one, *other].contains(&node));
+            |(reason, text): (&_, _)| format!("{text}. {}", chronik_core::problems::remedy_in(&image, *reason));
+        let mut all: Vec<String> = cluster.demotion_reasons.subscribe().borrow().iter().map(with_remedy).collect();
+        let demotion_reasons = cluster.controller_client.demotion_reasons();
+        let cut = demotion_reasons.cut_links.iter().filter(|(one, other)| [*one, *other].contains(&node));
         all.extend(cut.map(|(one, other)| {
             let peer = if *one == node { other } else { one };
             format!("there is no replication connection to node {peer}: check the network and firewalls")

@@ -35,10 +35,10 @@ struct Free {
 }
 
 impl Free {
-    fn remove(&mut self, place: usize) -> Option<Vec<u8>> {
-        let buffer = self.buffers.remove(place)?;
+    fn remove(&mut self, index: usize) -> Option<Vec<u8>> {
+        let buffer = self.buffers.remove(index)?;
         self.bytes -= buffer.capacity();
-        self.unneeded -= usize::from(place < self.unneeded);
+        self.unneeded -= usize::from(index < self.unneeded);
         Some(buffer)
     }
 
@@ -82,8 +82,8 @@ impl Pool {
         let capacity = bytes.next_multiple_of((1 << bytes.ilog2()) / SIZES_PER_DOUBLING);
         let mut free = self.free();
         // The newest is the most likely to be in the processor's cache.
-        let place = free.buffers.iter().rposition(|buffer| buffer.capacity() == capacity);
-        let found = place.and_then(|place| free.remove(place));
+        let index = free.buffers.iter().rposition(|buffer| buffer.capacity() == capacity);
+        let found = index.and_then(|index| free.remove(index));
         drop(free);
         found.unwrap_or_else(|| Vec::with_capacity(capacity))
     }

@@ -6,7 +6,7 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 /// The byte order mark that some editors write before UTF-8.
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const BOM: &[u8] = b"\xef\xbb\xbf";
 
 /// The limit for files with settings, passwords and certificates. A system's list of authorities has about 200 KiB.
 pub const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -79,8 +79,8 @@ pub enum NotText {
 }
 
 /// Removes the byte order mark before UTF-8.
-pub fn without_mark(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(MARK).unwrap_or(bytes)
+pub fn without_bom(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix(BOM).unwrap_or(bytes)
 }
 
 /// Whether the bytes begin like text in UTF-16: with its byte order mark, or with so many zeros as English text has.
@@ -95,7 +95,7 @@ pub fn decode(bytes: &[u8]) -> Result<&str, NotText> {
     if is_utf16(bytes) {
         return Err(NotText::Utf16);
     }
-    let bytes = without_mark(bytes);
+    let bytes = without_bom(bytes);
     std::str::from_utf8(bytes).map_err(|why| {
         let (before, rest) = bytes.split_at(why.valid_up_to());
         let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();

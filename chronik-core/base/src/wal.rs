@@ -21,7 +21,7 @@
 
 mod files;
 #[doc(hidden)]
-pub mod remains;
+pub mod quarantine;
 #[doc(hidden)]
 pub mod repair;
 
@@ -548,7 +548,7 @@ pub trait WalEngine: Send + Sync {
     /// Deletes a log and its quarantined copy. An open log is closed first. Durable on return.
     async fn delete(&self, id: LogId) -> Result<(), EngineError>;
 
-    /// Like [`WalEngine::delete`], for a log that may continue elsewhere. What [`WalEngine::remains`] has stays.
+    /// Like [`WalEngine::delete`], for a log that may continue elsewhere. What [`WalEngine::quarantine`] has stays.
     #[doc(hidden)]
     async fn delete_moved(&self, id: LogId) -> Result<(), EngineError> {
         self.delete(id).await
@@ -565,7 +565,7 @@ pub trait WalEngine: Send + Sync {
 
     /// `None` if the engine cannot quarantine a log without replacing an earlier one.
     #[doc(hidden)]
-    fn remains(&self) -> Option<&dyn remains::RemainsStore> {
+    fn quarantine(&self) -> Option<&dyn quarantine::QuarantineStore> {
         None
     }
 

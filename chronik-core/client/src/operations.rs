@@ -2,17 +2,17 @@
 
 use crate::{Client, ClientError, To};
 use chronik_core::metadata::features::OPERATIONS;
-use chronik_wire::operations::{Operation, Place, unsupported};
+use chronik_wire::operations::{Operation, Route, unsupported};
 
 impl Client {
     /// Repeats `attempt` with the node for this route, as [`Client::retry_anywhere`] does.
     pub fn retry_at<T>(
         &mut self,
-        place: Place,
+        route: Route,
         attempt: impl Fn(&mut Self, To) -> Result<T, ClientError>,
     ) -> Result<T, ClientError> {
         self.retry_anywhere(|client| {
-            let to = if place == Place::Controller { client.controller()? } else { To::Any };
+            let to = if route == Route::Controller { client.controller()? } else { To::Any };
             attempt(client, to)
         })
     }
@@ -25,7 +25,7 @@ impl Client {
 
     /// Runs an operation on the controller or on any node. Tries for the time-out, because nodes may change or stop.
     pub fn operate<O: Operation>(&mut self, request: &O, doing: &str) -> Result<O::Report, ClientError> {
-        self.retry_at(O::PLACE, |client, to| client.operate_at(to, request, doing))
+        self.retry_at(O::ROUTE, |client, to| client.operate_at(to, request, doing))
     }
 
     /// Sends an operation to a node, once. Fails with `UNSUPPORTED_VERSION` if the node lacks it.

@@ -331,10 +331,10 @@ impl Cursor {
     fn fail(&mut self, why: &ClientError, explain: Explain) {
         // Errors of the broker name the partition, and those of connections do not.
         let text = if why.code().is_some() { explain(why) } else { format!("{}: {}", self.led, explain(why)) };
-        self.note(text, !why.is_transient());
+        self.record_failure(text, !why.is_transient());
     }
 
-    fn note(&mut self, why: String, is_final: bool) {
+    fn record_failure(&mut self, why: String, is_final: bool) {
         let last = Instant::now();
         let earlier = self.trouble.take().filter(|_| !is_final);
         let (since, is_reported) = earlier.map_or((last, false), |earlier| (earlier.since, earlier.is_reported));
@@ -403,7 +403,7 @@ impl Cursor {
             notices.push(format!("{led} can be read again"));
         }
         self.move_to(unread.next);
-        final_failure.into_iter().for_each(|why| self.note(why, true));
+        final_failure.into_iter().for_each(|why| self.record_failure(why, true));
         Ok(())
     }
 }

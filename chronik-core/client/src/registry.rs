@@ -3,7 +3,7 @@
 use crate::{Client, ClientError};
 use chronik_proto_kafka::api::chronik_operation::ChronikOperationRequest;
 use chronik_proto_kafka::{ErrorCode, Request as _};
-use chronik_wire::operations::{Place, Schemas};
+use chronik_wire::operations::{Route, Schemas};
 use chronik_wire::schemas::{Answer, Error, Request, Source, code};
 use std::cell::Cell;
 
@@ -13,7 +13,7 @@ impl Client {
         use ClientError::{Broken, Closed, TimedOut};
         const DOING: &str = "asking the schema registry";
         let (operation, unavailable) = (Schemas { request: request.clone(), client: None }, Cell::new(None));
-        let answered = self.retry_at(Place::Any, |client, to| {
+        let answered = self.retry_at(Route::Any, |client, to| {
             unavailable.set(None);
             match client.operate_at(to, &operation, DOING) {
                 Ok(Err(why)) if why.is_transient() => {

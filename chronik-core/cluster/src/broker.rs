@@ -110,7 +110,7 @@ impl ReplicaManager {
             is_replaceable: facts.leader.is_some_and(|leader| leader != self.node) && !facts.depends_on(self.node),
             may_create: true,
             is_only_copy: facts.is_only_copy(self.node),
-            marks: topic.undo.marks_of(partition),
+            undo_state: topic.undo.state_of(partition),
             outcomes: topic.undo.outcomes.clone(),
             tier: image.tier(topic, partition),
             mirrored: topic.mirror.as_ref().and_then(|mirror| mirror.log(partition)),
@@ -122,19 +122,19 @@ impl ReplicaManager {
     }
 
     fn has_log(&self, log: LogId) -> bool {
-        self.partitions.is_assigned(log) || self.partitions.kept.contains(log)
+        self.partitions.is_assigned(log) || self.partitions.soft_deleted.contains(log)
     }
 
     /// Closes the logs of a deleted topic that can be restored.
-    async fn keep(&self, image: &Image, topic: &Topic) {
-        let (mut kept, mut moved) = (Vec::new(), Vec::new());
+    async fn soft_delete(&self, image: &Image, topic: &Topic) {
+        let (mut soft_deleted, mut moved) = (Vec::new(), Vec::new());
         for log in logs(topic) {
             match self.assignment(image, topic, log.partition) {
-                Some(replica) => kept.push(Assignment { may_create: false, ..replica }),
+                Some(replica) => soft_deleted.push(Assignment { may_create: false, ..replica }),
                 None => moved.extend(Some(log).filter(|log| self.has_log(*log))),
             }
         }
-        self.partitions.keep(kept, self.is_alone).await;
+        self.partitions.soft_delete(soft_deleted, self.is_alone).await;
         self.delete_logs(&topic.config.storage, moved).await;
     }
 
@@ -190,7 +190,7 @@ impl ReplicaManager {
             assignment.may_create = false;
             assignment
         };
-        let all = self.assignments(image, image.topics().chain(image.kept_topics()));
+        let all = self.assignments(image, image.topics().chain(image.soft_deleted_topics()));
         let all: Vec<_> = all.into_iter().map(without_role).collect();
         let is_volatile = |assignment: &&Assignment| {
             let stored = self.partitions.engines().stored(&assignment.storage);
@@ -311,8 +311,8 @@ impl MetadataListener for ReplicaManager {
         self.partitions.settle_unnamed().await;
         // The coordinators start with their logs.
         self.assign(self.assignments(image, image.topics().filter(|topic| has_coordinators(topic)))).await;
-        for topic in image.kept_topics() {
-            self.keep(image, topic).await;
+        for topic in image.soft_deleted_topics() {
+            self.soft_delete(image, topic).await;
         }
         let others = self.assignments(image, image.topics().filter(|topic| !has_coordinators(topic)));
         self.partitions.assign_within(others, self.is_alone.then_some(SERVE_AFTER)).await;
@@ -366,7 +366,7 @@ impl MetadataListener for ReplicaManager {
             }
         }
         if let Some(transactions) = self.transactions.get() {
-            transactions.note_elections(image, &changed);
+            transactions.record_elections(image, &changed);
         }
         let mut awaited = Vec::new();
         self.partitions.assign_soon(changed.into_iter().filter_map(|log| {
@@ -397,16 +397,18 @@ impl MetadataListener for ReplicaManager {
             self.wake_maintenance(image, change);
             match change {
                 // Updates may have been merged, so only the image tells what has become of the topic.
-                Change::TopicDeleted(topic) | Change::TopicErased(topic) => match image.existing_or_kept(topic.id) {
-                    Some(is) if is.undo.deleted.is_some() => {
-                        self.keep(image, is).await;
-                        self.groups.get().into_iter().for_each(|groups| groups.follow_topic(image, topic.id));
+                Change::TopicDeleted(topic) | Change::TopicErased(topic) => {
+                    match image.existing_or_soft_deleted(topic.id) {
+                        Some(is) if is.undo.deleted.is_some() => {
+                            self.soft_delete(image, is).await;
+                            self.groups.get().into_iter().for_each(|groups| groups.follow_topic(image, topic.id));
+                        }
+                        Some(_) => {}
+                        None => self.delete(image, topic).await,
                     }
-                    Some(_) => {}
-                    None => self.delete(image, topic).await,
-                },
+                }
                 Change::TopicCreated(id)
-                    if image.topic_by_id(*id).is_some_and(|topic| !topic.undo.marks.is_empty()) =>
+                    if image.topic_by_id(*id).is_some_and(|topic| !topic.undo.state.is_empty()) =>
                 {
                     restored.push(*id);
                 }

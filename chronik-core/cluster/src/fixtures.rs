@@ -58,7 +58,7 @@ pub(crate) fn assignment() -> Assignment {
         is_replaceable: false,
         may_create: true,
         is_only_copy: true,
-        marks: Default::default(),
+        undo_state: Default::default(),
         outcomes: Default::default(),
         tier: None,
         mirrored: None,

@@ -99,8 +99,8 @@ impl RestoredLog {
         self.begin_at(base.min(self.start)).await?;
         let (epoch, max_timestamp) = (header.leader_epoch, header.max_timestamp);
         append(&*self.log, Run { base, next_offset, epoch, max_timestamp, bytes: batch.to_verified_payload() }).await?;
-        self.state.producers.note(header, EndMarker::of(batch), self.now, next_offset);
-        self.state.epochs.note(epoch, base);
+        self.state.producers.record(header, EndMarker::of(batch), self.now, next_offset);
+        self.state.epochs.record(epoch, base);
         // The broker reports a log that its coordinator cannot load. That must not prevent the restore of all others.
         self.groups.take_if(|groups| replay(groups, batch, self.id).is_err());
         self.unwritten_bytes += header.size_bytes();

@@ -103,7 +103,7 @@ impl ShareStates {
         loop {
             self.runtime.sleep(every).await;
             self.coordinators.with_current_image(|image, states| {
-                states.forget_topics(|topic| image.existing_or_kept(topic).is_none());
+                states.forget_topics(|topic| image.existing_or_soft_deleted(topic).is_none());
             });
         }
     }

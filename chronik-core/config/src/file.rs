@@ -81,14 +81,14 @@ pub(super) fn read(name: String, text: &str) -> File {
             }
             continue;
         };
-        let place = format!("{name}:{line}");
+        let position = format!("{name}:{line}");
         // If a line has a wrong, similar-looking character, that is the cause of all its errors.
         let problem = match text.lines().nth(line - 1).and_then(lookalike) {
             Some((found, what, instead)) => Problem {
                 suggestion: Some(format!("Type {instead} in its place.")),
-                ..unreadable(place, format!("has {what} (U+{:04X}) where TOML allows none", u32::from(found)))
+                ..unreadable(position, format!("has {what} (U+{:04X}) where TOML allows none", u32::from(found)))
             },
-            None => unreadable(place, format!("is not TOML: {}", mistake.message())),
+            None => unreadable(position, format!("is not TOML: {}", mistake.message())),
         };
         if problems.last() != Some(&problem) {
             problems.push(problem);
@@ -238,24 +238,24 @@ impl Lines {
     /// Collects the lines of all keys of a parsed file.
     fn of(name: &str, text: &str, table: &DeTable<'_>) -> Self {
         let mut lines = Self { file: name.to_owned(), ..Self::default() };
-        lines.note("", table, &Starts::of(text));
+        lines.record_table("", table, &Starts::of(text));
         lines
     }
 
-    fn note(&mut self, at: &str, table: &DeTable<'_>, starts: &Starts) {
+    fn record_table(&mut self, at: &str, table: &DeTable<'_>, starts: &Starts) {
         for (name, value) in table {
             let key = if at.is_empty() { name.get_ref().to_string() } else { format!("{at}.{}", name.get_ref()) };
-            self.note_value(&key, name.span().start, value.get_ref(), starts);
+            self.record_value_lines(&key, name.span().start, value.get_ref(), starts);
         }
     }
 
-    fn note_value(&mut self, key: &str, start: usize, value: &DeValue<'_>, starts: &Starts) {
+    fn record_value_lines(&mut self, key: &str, start: usize, value: &DeValue<'_>, starts: &Starts) {
         self.of_key.insert(key.to_owned(), starts.line_at(start));
         match value {
-            DeValue::Table(table) => self.note(key, table, starts),
+            DeValue::Table(table) => self.record_table(key, table, starts),
             DeValue::Array(items) => {
                 for (index, item) in items.iter().enumerate() {
-                    self.note_value(&format!("{key}[{index}]"), item.span().start, item.get_ref(), starts);
+                    self.record_value_lines(&format!("{key}[{index}]"), item.span().start, item.get_ref(), starts);
                 }
             }
             _ => {}

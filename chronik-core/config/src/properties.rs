@@ -2,7 +2,7 @@
 //!
 //! Java takes files for Latin-1. Files in UTF-8 are read as such, too, since most editors write them.
 
-use chronik_core::text::{BadEscape, Escapes, NotText, is_utf16, unescape, without_mark};
+use chronik_core::text::{BadEscape, Escapes, NotText, is_utf16, unescape, without_bom};
 
 /// Java's white space. A line end is none.
 const BLANK: [char; 3] = [' ', '\t', '\x0c'];
@@ -28,7 +28,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     if is_utf16(bytes) {
         return Err(NotText::Utf16);
     }
-    let bytes = without_mark(bytes);
+    let bytes = without_bom(bytes);
     let latin_1 = || bytes.iter().copied().map(char::from).collect();
     Ok(std::str::from_utf8(bytes).map_or_else(|_| latin_1(), str::to_owned))
 }

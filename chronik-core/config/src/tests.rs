@@ -563,7 +563,7 @@ fn the_defaults_of_the_segment_engine_equal_its_own() {
     assert_eq!(ours.sync_threads as usize, engine.sync.threads);
     assert_eq!(ours.sync_filesystem_from_logs as usize, engine.sync.filesystem_from_logs);
     assert_eq!(ours.sync_journal_bytes.as_u64(), engine.sync.journal_bytes);
-    assert_eq!(u128::from(ours.sync_gather_us), engine.sync.gather_wait.as_micros());
+    assert_eq!(u128::from(ours.sync_gather_us), engine.sync.coalesce_wait.as_micros());
 }
 
 #[test]

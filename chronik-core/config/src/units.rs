@@ -188,7 +188,7 @@ fn scaled(number: String, scale: i64) -> Result<i64, NotAQuantity> {
     let digits = format!("{whole}{fraction}").parse::<i128>().ok().filter(|_| !fraction.starts_with('-'));
     let product = digits.and_then(|digits| digits.checked_mul(i128::from(scale))).ok_or(NotAQuantity)?;
     let divisor =
-        u32::try_from(fraction.len()).ok().and_then(|places| 10_i128.checked_pow(places)).ok_or(NotAQuantity)?;
+        u32::try_from(fraction.len()).ok().and_then(|decimals| 10_i128.checked_pow(decimals)).ok_or(NotAQuantity)?;
     i64::try_from(product / divisor).ok().filter(|_| product % divisor == 0).ok_or(NotAQuantity)
 }
 

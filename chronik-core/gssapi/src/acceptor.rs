@@ -74,7 +74,7 @@ impl Acceptor {
                 null_mut(),
                 &mut client.handle,
                 null_mut(),
-                output.place(),
+                output.as_mut_ptr(),
                 &mut self.flags,
                 null_mut(),
                 null_mut(),

@@ -33,7 +33,7 @@ impl Output {
         Self { library, buffer: Buffer { length: 0, value: null_mut() } }
     }
 
-    pub fn place(&mut self) -> *mut Buffer {
+    pub fn as_mut_ptr(&mut self) -> *mut Buffer {
         &mut self.buffer
     }
 
@@ -83,7 +83,7 @@ impl Name {
         let mut text = Output::new(self.library);
         let mut minor = 0;
         // SAFETY: the handle is a name or null, which the library refuses. The type of the name is optional.
-        let major = unsafe { (self.library.gss_display_name)(&mut minor, self.handle, text.place(), null_mut()) };
+        let major = unsafe { (self.library.gss_display_name)(&mut minor, self.handle, text.as_mut_ptr(), null_mut()) };
         check(self.library, major, minor)?;
         // A lossy conversion would give different principals the same text.
         String::from_utf8(text.bytes().to_vec()).map_err(|_| Error::other("the principal's name is not UTF-8"))
@@ -196,7 +196,8 @@ impl Context {
         let mut minor = 0;
         let input = Buffer::of(message);
         // SAFETY: the context is established. All pointers are valid during the call, or null where that is allowed.
-        let major = unsafe { (self.library.gss_wrap)(&mut minor, context, 0, 0, &input, null_mut(), output.place()) };
+        let major =
+            unsafe { (self.library.gss_wrap)(&mut minor, context, 0, 0, &input, null_mut(), output.as_mut_ptr()) };
         check(self.library, major, minor).map(|()| output.bytes().to_vec())
     }
 
@@ -208,8 +209,9 @@ impl Context {
         let mut token = token.to_vec();
         let input = Buffer { length: token.len(), value: token.as_mut_ptr().cast() };
         // SAFETY: the context is established. All pointers are valid during the call, or null where that is allowed.
-        let major =
-            unsafe { (self.library.gss_unwrap)(&mut minor, context, &input, output.place(), null_mut(), null_mut()) };
+        let major = unsafe {
+            (self.library.gss_unwrap)(&mut minor, context, &input, output.as_mut_ptr(), null_mut(), null_mut())
+        };
         check(self.library, major, minor).map(|()| output.bytes().to_vec())
     }
 }

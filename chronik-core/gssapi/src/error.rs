@@ -127,7 +127,7 @@ fn describe(library: &'static Library, status: u32, status_type: c_int) -> Optio
     let mut text = Output::new(library);
     // SAFETY: all pointers are valid during the call.
     let major =
-        unsafe { (library.gss_display_status)(&mut 0, status, status_type, Oid::KERBEROS, &mut 0, text.place()) };
+        unsafe { (library.gss_display_status)(&mut 0, status, status_type, Oid::KERBEROS, &mut 0, text.as_mut_ptr()) };
     (major == COMPLETE).then(|| String::from_utf8_lossy(text.bytes()).trim_end_matches(['\0', '.', ' ']).to_owned())
 }
 

@@ -180,7 +180,7 @@ impl Initiator {
                 null_mut(),
                 &Buffer::of(token),
                 null_mut(),
-                output.place(),
+                output.as_mut_ptr(),
                 &mut flags,
                 null_mut(),
             )

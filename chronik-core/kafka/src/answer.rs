@@ -2,7 +2,7 @@
 
 use crate::context::ConnectionContext;
 use bytes::Bytes;
-use chronik_cluster::sasl::newcomers::Newcomer;
+use chronik_cluster::sasl::unauthenticated::UnauthenticatedConnection;
 use chronik_proto_kafka::Parts;
 use chronik_replicas::partitions::ack_latency::AckSampleSlot;
 use std::future::Future;
@@ -24,7 +24,7 @@ pub enum Answer {
     /// The request has taken effect. Its response follows later.
     Later(Working),
     /// The request changes nothing. It is started when all earlier responses have been sent.
-    InTurn(Working),
+    InOrder(Working),
     /// The request takes effect while its future runs. No later request is dispatched until it is complete, or has reported
     /// that it has taken effect.
     Exclusive(Working),
@@ -83,7 +83,7 @@ pub trait Dispatch: Send + Sync + 'static {
     }
 
     /// The limits of a client that has not authenticated; `None` for others. An error closes the connection.
-    fn newcomer(&mut self) -> Result<Option<&mut Newcomer>, Close> {
+    fn unauthenticated(&mut self) -> Result<Option<&mut UnauthenticatedConnection>, Close> {
         Ok(None)
     }
 }

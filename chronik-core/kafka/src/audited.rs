@@ -36,7 +36,7 @@ pub fn request_event(
 }
 
 /// A request has changed a configuration.
-pub fn config_change_event(context: &RequestContext, change: ConfigChange) -> AuditEvent {
+pub(crate) fn config_change_event(context: &RequestContext, change: ConfigChange) -> AuditEvent {
     let resource = match &change.resource {
         ConfigResource::Topic(name) => ("Topic", name.clone()),
         ConfigResource::Broker(node) => ("Broker", node.to_string()),
@@ -48,7 +48,7 @@ pub fn config_change_event(context: &RequestContext, change: ConfigChange) -> Au
 }
 
 /// An authentication. `identity` is what the client has claimed if it failed, and `reason` why it did.
-pub fn authentication_event(
+pub(crate) fn authentication_event(
     connection: &ConnectionContext,
     identity: &Identity,
     api: &'static str,

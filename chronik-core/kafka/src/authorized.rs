@@ -4,7 +4,7 @@ use crate::handler::Call;
 use chronik_core::security::{Operation, Resource};
 
 /// The value in a response if the client did not request the operations.
-pub const NOT_REQUESTED: i32 = i32::MIN;
+pub(crate) const NOT_REQUESTED: i32 = i32::MIN;
 
 /// The authorized operations on this resource, or [`NOT_REQUESTED`] unless they were requested.
 pub fn operations(call: &Call, resource: Resource<'_>, requested: bool) -> i32 {

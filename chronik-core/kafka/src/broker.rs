@@ -13,9 +13,9 @@ use crate::validation::NotBefore;
 use chronik_cluster::groups::Groups;
 use chronik_cluster::quorum::balancing::Balancing;
 use chronik_cluster::quorum::controller_client::ControllerClient;
+use chronik_cluster::quorum::demotion_reasons::OwnDemotionReasons;
 use chronik_cluster::quorum::forward::Peers;
 use chronik_cluster::quorum::node::QuorumStatus;
-use chronik_cluster::quorum::obstacles::OwnObstacles;
 use chronik_cluster::quorum::{ProducerIds, TopicCreator};
 use chronik_cluster::remote::Remote;
 use chronik_cluster::repair::Repairs;
@@ -34,10 +34,9 @@ use chronik_replicas::metadata::{MetadataLog, ProposeError};
 use chronik_replicas::partitions::compaction::{self, Compactions};
 use chronik_replicas::partitions::{PartitionTable, maintenance};
 use chronik_runtime::audit::AuditLog;
-use chronik_runtime::lock;
 use chronik_runtime::memory_budget::MemoryBudget;
 use chronik_runtime::metrics::{Metrics, PartitionSample, Snapshot};
-use chronik_runtime::{Runtime, watch};
+use chronik_runtime::{Runtime, lock, watch};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -85,7 +84,7 @@ pub struct Broker {
     pub callers: Callers,
     /// Permits for long computations: one per processor, since file reads need the same threads.
     pub computations: Arc<Semaphore>,
-    /// True while the listeners must close all connections: see [`chronik_core::vitals::release`].
+    /// True while the listeners must close all connections: see [`chronik_core::outlier::release`].
     pub turns_away: watch::Receiver<bool>,
     pub repairs: Arc<Repairs>,
     pub disks: Arc<chronik_replicas::partitions::disks::Disks>,
@@ -97,7 +96,7 @@ pub struct ClusterHandles {
     pub controller_client: Arc<ControllerClient>,
     pub status: watch::Receiver<QuorumStatus>,
     /// Why this broker should not lead partitions.
-    pub obstacles: Arc<OwnObstacles>,
+    pub demotion_reasons: Arc<OwnDemotionReasons>,
 }
 
 impl Broker {
@@ -140,7 +139,7 @@ impl Broker {
     }
 
     /// The settings of periodic maintenance. Dynamic settings take precedence over the configuration file.
-    pub fn maintenance_settings(&self) -> maintenance::Settings {
+    pub(crate) fn maintenance_settings(&self) -> maintenance::Settings {
         let limits = &self.config.limits;
         let altered = self.metadata.image().broker_config(self.node).producer_id_expiration_ms;
         maintenance::Settings {
@@ -150,7 +149,7 @@ impl Broker {
     }
 
     /// The limits of compaction. Dynamic settings take precedence over the configuration file.
-    pub fn compaction_settings(&self) -> compaction::Settings {
+    pub(crate) fn compaction_settings(&self) -> compaction::Settings {
         let (limits, image) = (&self.config.limits, self.metadata.image());
         let altered = image.broker_config(self.node);
         compaction::Settings {
@@ -163,7 +162,7 @@ impl Broker {
     }
 
     /// How a topic is compacted; `None` if it is not, or does not exist.
-    pub fn compaction_rules(&self, topic: TopicId) -> Option<compaction::Rules> {
+    pub(crate) fn compaction_rules(&self, topic: TopicId) -> Option<compaction::Rules> {
         let image = self.metadata.image();
         let config = &image.topic_by_id(topic)?.config;
         config.cleanup_policy.compact.then(|| compaction::Rules {
@@ -192,12 +191,12 @@ impl Broker {
                 self.partitions.engines(),
                 &self.config.node.data_dir,
             ),
-            remains: self.partitions.kept_remains(&self.config.node.data_dir),
+            quarantine: self.partitions.quarantined_log_reports(&self.config.node.data_dir),
             diverged: self.partitions.all().iter().filter_map(|it| it.diverged(&image)).collect(),
             markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
             damaged: self.repairs.damaged_logs(),
             lost: self.partitions.lost_records(self.node, &image),
-            files: self.partitions.engines().damaged_notes(),
+            files: self.partitions.engines().damaged_state_files(),
             queues: self.shares.waiting(None),
             tasks: self.runtime.tasks().failing(),
             missing_topics: missing.into_iter().flatten().collect(),
@@ -275,11 +274,11 @@ impl Broker {
             transactions: self.transactions.sample(),
             registry: self.schemas.sample(),
             storage: Some(self.partitions.engines().usage()),
-            kept_bytes: self.partitions.kept_bytes().values().flat_map(|topics| topics.values()).sum(),
+            soft_deleted_bytes: self.partitions.soft_deleted_bytes().values().flat_map(|topics| topics.values()).sum(),
             stray_logs: self.partitions.engines().strays().len() as u64,
             sending_bytes: totals.sending_bytes(),
             producers_bytes: [totals.producers.bytes() as u64, totals.producers.bytes_max as u64],
-            unmaintained: (totals.failures.lasting(now).len() + self.partitions.second_logs.failed_moves().len())
+            unmaintained: (totals.failures.lasting(now).len() + self.partitions.future_logs.failed_moves().len())
                 as u64,
             findings: self.findings(),
             disks: self.describe_disks(),
@@ -287,7 +286,7 @@ impl Broker {
             rack_bytes: self.partitions.rack_traffic().samples(),
             led_outside_racks: image.led_outside_racks(self.node),
             topics_with_empty_racks: image.topics_with_empty_racks().len(),
-            second_logs: self.partitions.second_logs.phases(),
+            future_logs: self.partitions.future_logs.phases(),
             remote: self.remote.sample(),
             throttles: self.partitions.throttling().samples().to_vec(),
             cluster: None,

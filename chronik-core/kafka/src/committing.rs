@@ -29,7 +29,7 @@ pub struct CheckedOffsets {
     /// The error of each partition, by topic, in request order. `NONE` for those that are passed to the coordinator.
     codes: Vec<Vec<ErrorCode>>,
     /// The topic, the index in it, and the index in `offsets`.
-    places: Vec<(usize, usize, usize)>,
+    indexes: Vec<(usize, usize, usize)>,
 }
 
 impl CheckedOffsets {
@@ -44,11 +44,11 @@ impl CheckedOffsets {
         for (at, (wanted, partitions)) in topics.enumerate() {
             let known = resolve::authorized_topic(call, &image, &wanted, Operation::Read);
             let mut codes = Vec::new();
-            for (place, sent) in partitions.enumerate() {
+            for (index, sent) in partitions.enumerate() {
                 match known.and_then(|known| has(known, sent.partition)) {
                     Ok(known) => {
                         let which = *named.entry((known.id, sent.partition)).or_insert(checked.offsets.len());
-                        checked.places.push((at, place, which));
+                        checked.indexes.push((at, index, which));
                         let wanted = OffsetToCommit {
                             topic: known.name.to_string(),
                             topic_id: known.id,
@@ -91,17 +91,17 @@ impl CheckedOffsets {
     }
 
     /// The coordinator has returned these results for the offsets.
-    pub fn set_codes(&mut self, call: &Call, of_offsets: &[ErrorCode]) {
-        for (at, place, which) in &self.places {
+    pub(crate) fn set_codes(&mut self, call: &Call, of_offsets: &[ErrorCode]) {
+        for (at, index, which) in &self.indexes {
             if let Some(code) = of_offsets.get(*which) {
-                self.codes[*at][*place] = with_warning(&call.broker.config, *code);
+                self.codes[*at][*index] = with_warning(&call.broker.config, *code);
             }
         }
     }
 
     /// The result of a partition. `whole` is the result of the request.
-    pub fn code(&self, at: usize, place: usize, whole: ErrorCode) -> ErrorCode {
-        match self.codes[at][place] {
+    pub fn code(&self, at: usize, index: usize, whole: ErrorCode) -> ErrorCode {
+        match self.codes[at][index] {
             ErrorCode::NONE => whole,
             own => own,
         }

@@ -22,9 +22,9 @@ use crate::late_requests::needs_open_connection;
 use crate::requests::{PendingLimits, Requests};
 use crate::send;
 use crate::stream::ClientStream;
-use chronik_cluster::sasl::newcomers::Newcomer;
+use chronik_cluster::sasl::unauthenticated::UnauthenticatedConnection;
 use chronik_replicas::partitions::ack_latency::{AckSample, Arrival};
-use chronik_replicas::partitions::gathering;
+use chronik_replicas::partitions::coalescing;
 use chronik_runtime::memory_budget::MemoryBudget;
 use chronik_runtime::metrics::Metrics;
 use futures_util::future::{BoxFuture, FutureExt, select};
@@ -143,7 +143,7 @@ fn boxed_run<'a>(
     shutdown: Pin<&'a mut (dyn Future<Output = ()> + Send)>,
 ) -> BoxFuture<'a, Ended> {
     let mut run = Box::pin(run(stream, dispatch, limits, memory, metrics, shutdown));
-    Box::pin(std::future::poll_fn(move |cx| gathering::during(|| run.as_mut().poll(cx))))
+    Box::pin(std::future::poll_fn(move |cx| coalescing::during(|| run.as_mut().poll(cx))))
 }
 
 async fn run(
@@ -157,8 +157,8 @@ async fn run(
     // It is polled only when it was woken, since a poll takes a lock that the connections share.
     let mut shutdown = FuturesUnordered::from_iter([shutdown]);
     let mut reader = FrameReader::new(limits.request_bytes_max, memory.clone());
-    if let Ok(Some(newcomer)) = dispatch.newcomer() {
-        reader.restrict(newcomer);
+    if let Ok(Some(unauthenticated)) = dispatch.unauthenticated() {
+        reader.restrict(unauthenticated);
     }
     let connection = dispatch.connection().cloned();
     let activity = connection.as_ref().map(|connection| &connection.activity);
@@ -272,8 +272,8 @@ async fn run(
         let waits_since = (wait_for == WaitFor::Memory || !pause.is_zero()).then(Instant::now);
         // Clients that do not authenticate lose their connection slot. The time for processing their requests does not
         // count.
-        let newcomer = match dispatch.newcomer() {
-            Ok(newcomer) => newcomer.filter(|_| requests.is_empty()),
+        let unauthenticated = match dispatch.unauthenticated() {
+            Ok(unauthenticated) => unauthenticated.filter(|_| requests.is_empty()),
             Err(close) => return close.into(),
         };
         tokio::select! {
@@ -307,7 +307,7 @@ async fn run(
             () = end(pause), if !pause.is_zero() => {}
             _ = shutdown.next(), if !shutting_down => shutting_down = true,
             ended = expire(revoked_until.map(|at| (at, Ended::Revoked))), if revoked_until.is_some() => return ended,
-            close = overdue(newcomer) => return close.into(),
+            close = overdue(unauthenticated) => return close.into(),
             ended = expire(deadline), if wait_for == WaitFor::Bytes => return ended,
         }
         if let Some(since) = waits_since {
@@ -371,9 +371,9 @@ async fn expire(deadline: Option<(Instant, Ended)>) -> Ended {
     }
 }
 
-async fn overdue(newcomer: Option<&mut Newcomer>) -> Close {
-    match newcomer {
-        Some(newcomer) => Close(newcomer.overdue().await),
+async fn overdue(unauthenticated: Option<&mut UnauthenticatedConnection>) -> Close {
+    match unauthenticated {
+        Some(unauthenticated) => Close(unauthenticated.overdue().await),
         None => std::future::pending().await,
     }
 }

@@ -8,7 +8,7 @@ use crate::quotas::ConnectionQuotas;
 use crate::redirects::Redirects;
 use crate::shares::sessions::ConnectionGuard;
 use chronik_cluster::remote::reads::Reader;
-use chronik_cluster::sasl::user_connections::{TooManyOfUser, UserConnections, UserPlace};
+use chronik_cluster::sasl::user_connections::{TooManyOfUser, UserConnections, UserSlot};
 use chronik_config::Listener;
 use chronik_core::security::Principal;
 use chronik_proto_kafka::Str;
@@ -57,7 +57,7 @@ pub struct ConnectionContext {
     pub(super) login: Login,
     is_own_command: AtomicBool,
     is_closed: AtomicBool,
-    user_place: OnceLock<UserPlace>,
+    user_slot: OnceLock<UserSlot>,
 }
 
 impl ConnectionContext {
@@ -78,7 +78,7 @@ impl ConnectionContext {
             login: Login::default(),
             is_own_command: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
-            user_place: OnceLock::new(),
+            user_slot: OnceLock::new(),
         }
     }
 
@@ -89,9 +89,9 @@ impl ConnectionContext {
 
     /// Counts the connection for its user until it ends. The user never changes.
     pub fn count_user(&self, connections: &Arc<UserConnections>, user: &Principal) -> Result<(), TooManyOfUser> {
-        if self.user_place.get().is_none() {
+        if self.user_slot.get().is_none() {
             // Nothing else sets it at the same time, since clients authenticate one step after the other.
-            let _ = self.user_place.set(connections.enter(user)?);
+            let _ = self.user_slot.set(connections.enter(user)?);
         }
         Ok(())
     }

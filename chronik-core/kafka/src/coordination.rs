@@ -31,7 +31,7 @@ impl Refusal {
     }
 
     /// The answer to a heartbeat that the coordinator has refused. Logs a limit that is the cause.
-    pub fn of_heartbeat(config: &Config, error: GroupError) -> Self {
+    pub(crate) fn of_heartbeat(config: &Config, error: GroupError) -> Self {
         Self(with_warning(config, error.code()), Some(error.to_string().into()))
     }
 
@@ -42,7 +42,7 @@ impl Refusal {
 }
 
 /// Refuses requests for a type of groups whose feature is not finalized.
-pub fn check_enabled(image: &Image, group_type: GroupType) -> Result<(), Refusal> {
+pub(crate) fn check_enabled(image: &Image, group_type: GroupType) -> Result<(), Refusal> {
     if image.has_groups_of(group_type) {
         return Ok(());
     }
@@ -53,7 +53,7 @@ pub fn check_enabled(image: &Image, group_type: GroupType) -> Result<(), Refusal
 }
 
 /// The coordinator for a heartbeat. `check` refuses what is invalid by itself.
-pub fn coordinator_of_heartbeat(
+pub(crate) fn coordinator_of_heartbeat(
     call: &Call,
     group_type: GroupType,
     group: &str,
@@ -83,12 +83,12 @@ pub fn too_large(what: &str, bytes: usize, bytes_max: usize, remedy: &str) -> Re
 }
 
 /// The size of a list of texts, for [`FIELD_BYTES_MAX`].
-pub fn texts_bytes<'a>(texts: impl IntoIterator<Item = &'a Str>) -> usize {
+pub(crate) fn texts_bytes<'a>(texts: impl IntoIterator<Item = &'a Str>) -> usize {
     texts.into_iter().map(|text| ELEMENT_BYTES + text.len()).sum()
 }
 
 /// Refuses a subscription that is too large, or has a topic that the client may not describe.
-pub fn check_subscription(call: &Call, topics: Option<&[Str]>) -> Result<(), Refusal> {
+pub(crate) fn check_subscription(call: &Call, topics: Option<&[Str]>) -> Result<(), Refusal> {
     let topics = topics.unwrap_or_default();
     let bytes = texts_bytes(topics);
     if bytes > FIELD_BYTES_MAX {
@@ -98,7 +98,7 @@ pub fn check_subscription(call: &Call, topics: Option<&[Str]>) -> Result<(), Ref
 }
 
 /// Refuses a client that may not describe all of these topics.
-pub fn authorize_topics<'a>(call: &Call, mut topics: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
+pub(crate) fn authorize_topics<'a>(call: &Call, mut topics: impl Iterator<Item = &'a str>) -> Result<(), Refusal> {
     Ok(topics.try_for_each(|topic| call.require(Operation::Describe, Resource::Topic(topic)))?)
 }
 
@@ -113,7 +113,7 @@ pub fn describe<T>(
     check_enabled(&call.broker.metadata.image(), group_type)?;
     let found = if_any(call, coordinator(call, id, Operation::Describe))?.and_then(|shard| {
         shard.read(|groups| {
-            groups.group(id).map(|group| (group.roster_type() == Some(group_type)).then(|| describe(groups, group)))
+            groups.group(id).map(|group| (group.group_type() == Some(group_type)).then(|| describe(groups, group)))
         })
     });
     let exists = found.is_some();
@@ -160,7 +160,11 @@ pub fn loaded(call: &Call, group: &str) -> Result<Arc<GroupShard>, ErrorCode> {
 
 /// Like [`coordinator`], for operations on members. A group with an empty name can have offsets (KIP-289 keeps those of
 /// old consumers readable), and can be described and deleted, but it cannot have members.
-pub fn coordinator_of_members(call: &Call, group: &str, operation: Operation) -> Result<Arc<GroupShard>, ErrorCode> {
+pub(crate) fn coordinator_of_members(
+    call: &Call,
+    group: &str,
+    operation: Operation,
+) -> Result<Arc<GroupShard>, ErrorCode> {
     authorize(call, group, operation)?;
     if group.is_empty() {
         return Err(ErrorCode::INVALID_GROUP_ID);
@@ -173,7 +177,7 @@ pub fn coordinator_of_members(call: &Call, group: &str, operation: Operation) ->
 
 /// Refuses a request that would create the group, if this broker coordinates as many groups as it may. Requests at the same time
 /// can exceed the limit by their number. The client retries, since groups expire.
-pub fn with_room(
+pub(crate) fn with_room(
     call: &Call,
     shard: Arc<GroupShard>,
     group: &str,

@@ -10,7 +10,7 @@ use crate::{file_parts, loggers, operations};
 use bytes::Bytes;
 use chronik_cluster::quorum::controller_client::ControllerClient;
 use chronik_cluster::quorum::forward;
-use chronik_cluster::sasl::newcomers::Newcomer;
+use chronik_cluster::sasl::unauthenticated::UnauthenticatedConnection;
 use chronik_core::metadata::requests::ForwardedClient;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 use chronik_proto_kafka::api::delete_topics::DeleteTopicsRequest;
@@ -129,8 +129,8 @@ impl Dispatch for Dispatcher {
         Some(&self.connection.effect)
     }
 
-    fn newcomer(&mut self) -> Result<Option<&mut Newcomer>, Close> {
-        self.session.as_mut().map_or(Ok(None), |session| session.newcomer())
+    fn unauthenticated(&mut self) -> Result<Option<&mut UnauthenticatedConnection>, Close> {
+        self.session.as_mut().map_or(Ok(None), |session| session.unauthenticated())
     }
 }
 
@@ -139,7 +139,7 @@ impl Dispatcher {
     pub(super) async fn respond(mut self, frame: Bytes) -> Option<Bytes> {
         let encoded = match self.dispatch(frame).ok()? {
             Answer::Ready(encoded) => encoded,
-            Answer::Later(working) | Answer::InTurn(working) | Answer::Exclusive(working) => working.await.ok()??,
+            Answer::Later(working) | Answer::InOrder(working) | Answer::Exclusive(working) => working.await.ok()??,
             Answer::Nothing => return None,
         };
         let response = file_parts::read_all(encoded).await.ok()?;

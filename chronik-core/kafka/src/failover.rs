@@ -8,7 +8,7 @@ use chronik_core::time::Monotonic;
 use chronik_runtime::watch::Closed;
 
 /// The latest end of the wait for new leaders, or `None` if none are expected.
-pub fn expected_until(broker: &Broker) -> Option<Monotonic> {
+pub(crate) fn expected_until(broker: &Broker) -> Option<Monotonic> {
     let image = broker.metadata.image();
     broker.cluster.as_ref()?.status.borrow().lost.wait_until(broker.runtime.monotonic(), |node| image.is_active(node))
 }

@@ -242,7 +242,7 @@ impl FetchSessions {
 
     /// Ends a fetch whose response contains no partitions because of a quota. A session that it has created is removed,
     /// since the consumer repeats the whole request. Returns the session id for the response.
-    pub fn finish_empty(&self, fetch: &Fetch) -> i32 {
+    pub(crate) fn finish_empty(&self, fetch: &Fetch) -> i32 {
         if fetch.incremental {
             return fetch.session_id;
         }
@@ -257,10 +257,10 @@ impl FetchSessions {
         let mut session = session.as_deref().map(lock);
         let mut has_changed = |target, result: PartitionResult| {
             let session = session.as_mut()?;
-            let turn = session.turn_of(target)?;
-            let has_changed = session.note_result(turn, result);
+            let rank = session.rank_of(target)?;
+            let has_changed = session.record_result(rank, result);
             if result.must_send {
-                session.end_turn(turn);
+                session.move_to_end(rank);
             }
             Some(has_changed || !fetch.incremental)
         };

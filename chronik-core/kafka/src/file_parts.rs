@@ -105,7 +105,7 @@ mod tests {
 
     #[tokio::test]
     async fn ranges_become_their_content_up_to_the_limit() {
-        let content: Vec<u8> = (0..100_000u32).map(|place| (place / 7) as u8).collect();
+        let content: Vec<u8> = (0..100_000u32).map(|index| (index / 7) as u8).collect();
         let (one, other) = (file(&content), file(&content[50..]));
         // Near each other, far away, before it, and in another file.
         let ranges = [(&one, 0, 1000), (&one, 1064, 3000), (&one, 90_000, 500), (&one, 10, 20), (&other, 30, 4000)];

@@ -137,7 +137,7 @@ impl FirstBatches {
         let Some(refusal) = lock(&self.refusals).by_key.get(&key).copied() else { return false };
         let is_behind = now < refusal.until && refusal.awaited_by(header) == Some(Awaited::Retry);
         if is_behind && partition.reuses_sequence(&Header { base_sequence: refusal.sequence, ..*header }) {
-            self.note_retry(&key, header);
+            self.record_retry(&key, header);
             return true;
         }
         self.forget(&mut lock(&self.refusals), &key);
@@ -149,20 +149,20 @@ impl FirstBatches {
         lock(&self.gaps).grant_retry(log, header, last, now)
     }
 
-    fn note_gap(&self, log: LogId, header: &Header, code: ErrorCode, now: Monotonic) {
+    fn record_gap(&self, log: LogId, header: &Header, code: ErrorCode, now: Monotonic) {
         if code.is_retriable() {
-            lock(&self.gaps).note_refused(log, header, now);
+            lock(&self.gaps).record_refused(log, header, now);
         }
     }
 
     /// Records that this later batch gets [`Awaited::Retry`].
-    fn note_retry(&self, key: &Key, header: &Header) {
+    fn record_retry(&self, key: &Key, header: &Header) {
         if let Some(refusal) = lock(&self.refusals).by_key.get_mut(key) {
             refusal.retried_distance = refusal.distance_to(header);
         }
     }
 
-    fn note(&self, key: Key, header: &Header, code: ErrorCode, now: Monotonic) {
+    fn record(&self, key: Key, header: &Header, code: ErrorCode, now: Monotonic) {
         // Java's producer splits a batch that is too large, and sends the parts with the same sequence numbers.
         let is_retriable = code.is_retriable();
         let comes_again = is_retriable || code == ErrorCode::MESSAGE_TOO_LARGE;
@@ -207,7 +207,7 @@ pub(super) fn check(broker: &Broker, partition: &Partition, header: &Header, now
         let key = (header.producer_id, topic, partition.index());
         let Some(awaited) = broker.first_batches.awaited(&key, header, now) else { continue };
         if awaited == Awaited::Retry {
-            broker.first_batches.note_retry(&key, header);
+            broker.first_batches.record_retry(&key, header);
         }
         return Err(awaited);
     }
@@ -229,29 +229,29 @@ fn is_first_use(broker: &Broker, partition: &Partition, producer: ProducerId) ->
 }
 
 /// Records that a batch for this replica was not appended.
-pub(super) fn note_refused(broker: &Broker, partition: &Partition, header: &Header, code: ErrorCode) {
+pub(super) fn record_refused(broker: &Broker, partition: &Partition, header: &Header, code: ErrorCode) {
     if !header.is_idempotent() {
         return;
     }
     let now = broker.runtime.monotonic();
-    broker.first_batches.note_gap(partition.id(), header, code, now);
+    broker.first_batches.record_gap(partition.id(), header, code, now);
     if !partition.knows_producer(header.producer_id) || partition.reuses_sequence(header) {
         let key = (header.producer_id, TopicRef::Id(partition.id().topic), partition.index());
-        broker.first_batches.note(key, header, code, now);
+        broker.first_batches.record(key, header, code, now);
     }
 }
 
-/// Like [`note_refused`], for a batch that was refused before it reached a replica.
-pub(super) fn note_refused_data(broker: &Broker, topic: &TopicRef, data: &PartitionProduceData, code: ErrorCode) {
+/// Like [`record_refused`], for a batch that was refused before it reached a replica.
+pub(super) fn record_refused_data(broker: &Broker, topic: &TopicRef, data: &PartitionProduceData, code: ErrorCode) {
     let bytes = data.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
     let Some(header) = Header::parse_beginning(&bytes).ok().filter(Header::is_idempotent) else { return };
     let topic = match (resolve::topic(&broker.metadata.image(), topic), topic) {
         (Ok(known), _) => match broker.partitions.get(known.id, data.index) {
-            Some(partition) => return note_refused(broker, &partition, &header, code),
+            Some(partition) => return record_refused(broker, &partition, &header, code),
             None => {
                 // The log may know the producer when it is open.
                 let log = LogId { topic: known.id, partition: data.index };
-                broker.first_batches.note_gap(log, &header, code, broker.runtime.monotonic());
+                broker.first_batches.record_gap(log, &header, code, broker.runtime.monotonic());
                 TopicRef::Id(known.id)
             }
         },
@@ -260,11 +260,11 @@ pub(super) fn note_refused_data(broker: &Broker, topic: &TopicRef, data: &Partit
         (Err(_), TopicRef::Name(name)) if check_topic_name(name).is_err() => return,
         (Err(_), unknown) => unknown.clone(),
     };
-    broker.first_batches.note((header.producer_id, topic, data.index), &header, code, broker.runtime.monotonic());
+    broker.first_batches.record((header.producer_id, topic, data.index), &header, code, broker.runtime.monotonic());
 }
 
 /// Records the batches that a fault rule has refused. `is_refused` gets the name of a topic and a partition.
-pub fn note_refused_by_rule(
+pub fn record_refused_by_rule(
     broker: &Broker,
     request: &ProduceRequest,
     is_refused: impl Fn(&str, i32) -> bool,
@@ -278,7 +278,7 @@ pub fn note_refused_by_rule(
         };
         let name: &str = resolve::topic(&image, &topic).map_or(&data.name, |known| &known.name);
         for partition in data.partition_data.iter().filter(|partition| is_refused(name, partition.index)) {
-            note_refused_data(broker, &topic, partition, code);
+            record_refused_data(broker, &topic, partition, code);
         }
     }
 }
@@ -310,15 +310,15 @@ mod tests {
             |first| first.awaited(&key(0), &header(1, 0), START),
             |first| first.awaited(&key(0), &header(0, 3), START + REMEMBERED_FOR),
             |first| {
-                first.note(key(0), &header(0, i32::MAX), ErrorCode::INVALID_RECORD, START);
+                first.record(key(0), &header(0, i32::MAX), ErrorCode::INVALID_RECORD, START);
                 None
             },
         ];
         for end in ends {
             let first = FirstBatches::default();
-            first.note(key(0), &header(0, i32::MAX), RETRIABLE, START);
-            first.note(key(0), &header(0, 0), RETRIABLE, START);
-            first.note(key(0), &header(0, 1), ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, START);
+            first.record(key(0), &header(0, i32::MAX), RETRIABLE, START);
+            first.record(key(0), &header(0, 0), RETRIABLE, START);
+            first.record(key(0), &header(0, 1), ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER, START);
             assert!(first.has_refusals(START) && !first.has_refusals(START + REMEMBERED_FOR));
             assert_eq!(first.awaited(&key(0), &header(0, 0), START), Some(Awaited::Retry));
             assert_eq!(first.awaited(&key(0), &header(1, 3), START), Some(Awaited::Sequence(0)), "a new epoch");
@@ -331,9 +331,9 @@ mod tests {
     #[test]
     fn refusals_are_bounded_and_expired_ones_make_room() {
         let (first, header) = (FirstBatches::default(), header(0, 0));
-        (0..=REFUSALS_MAX).for_each(|producer| first.note(key(producer), &header, RETRIABLE, START));
+        (0..=REFUSALS_MAX).for_each(|producer| first.record(key(producer), &header, RETRIABLE, START));
         assert_eq!(lock(&first.refusals).by_key.len(), REFUSALS_MAX);
-        first.note(key(REFUSALS_MAX), &header, RETRIABLE, START + REMEMBERED_FOR);
+        first.record(key(REFUSALS_MAX), &header, RETRIABLE, START + REMEMBERED_FOR);
         assert_eq!(lock(&first.refusals).by_key.len(), 1);
     }
 }

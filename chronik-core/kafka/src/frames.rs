@@ -11,7 +11,7 @@
 use crate::answer::Dispatch;
 use crate::stream::ClientStream;
 use bytes::{Buf, Bytes, BytesMut};
-use chronik_cluster::sasl::newcomers::{self, Newcomer};
+use chronik_cluster::sasl::unauthenticated::{self, UnauthenticatedConnection};
 use chronik_core::receive_buffers::{Buffer, POOL};
 use chronik_runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use std::io;
@@ -70,16 +70,16 @@ impl FrameReader {
     }
 
     /// Applies the limits of a client that has not authenticated.
-    pub fn restrict(&mut self, newcomer: &Newcomer) {
+    pub(crate) fn restrict(&mut self, connection: &UnauthenticatedConnection) {
         self.is_unauthenticated = true;
-        self.frame_bytes_max = self.frame_bytes_max.min(newcomers::REQUEST_BYTES_MAX);
-        self.memory = newcomer.memory().clone();
+        self.frame_bytes_max = self.frame_bytes_max.min(unauthenticated::REQUEST_BYTES_MAX);
+        self.memory = connection.memory().clone();
     }
 
     /// Lifts these limits when the client has authenticated.
-    pub fn update_limits(&mut self, dispatch: &mut dyn Dispatch, frame_bytes_max: usize, memory: &MemoryBudget) {
+    pub(crate) fn update_limits(&mut self, dispatch: &mut dyn Dispatch, frame_bytes_max: usize, memory: &MemoryBudget) {
         // The memory of a frame belongs to one budget.
-        if self.is_unauthenticated && self.large.is_none() && !matches!(dispatch.newcomer(), Ok(Some(_))) {
+        if self.is_unauthenticated && self.large.is_none() && !matches!(dispatch.unauthenticated(), Ok(Some(_))) {
             self.is_unauthenticated = false;
             self.frame_bytes_max = frame_bytes_max;
             self.memory = memory.clone();
@@ -87,7 +87,7 @@ impl FrameReader {
     }
 
     /// An invalid frame length that was read. The rest of the stream cannot be parsed.
-    pub fn bad_length(&self) -> Option<i32> {
+    pub(crate) fn bad_length(&self) -> Option<i32> {
         self.bad_length
     }
 
@@ -103,7 +103,7 @@ impl FrameReader {
         }
     }
 
-    pub fn has_frame(&mut self) -> bool {
+    pub(crate) fn has_frame(&mut self) -> bool {
         match &self.large {
             Some(large) => large.bytes.filled() == large.length,
             None => self.length().is_some_and(|length| self.buffer.len() - 4 >= length),
@@ -121,12 +121,12 @@ impl FrameReader {
         self.large.is_some()
     }
 
-    pub fn is_inside_frame(&self) -> bool {
+    pub(crate) fn is_inside_frame(&self) -> bool {
         self.large.is_some() || !self.buffer.is_empty()
     }
 
     /// The next complete frame, with its memory permit.
-    pub fn next_frame(&mut self) -> Option<(Bytes, Option<MemoryPermit>)> {
+    pub(crate) fn next_frame(&mut self) -> Option<(Bytes, Option<MemoryPermit>)> {
         if !self.has_frame() {
             return None;
         }
@@ -165,7 +165,7 @@ impl FrameReader {
 
     /// Reserves the memory that the current frame needs for the next read. Returns `false` if it is not available now.
     /// The frame must be incomplete.
-    pub fn try_reserve(&mut self) -> bool {
+    pub(crate) fn try_reserve(&mut self) -> bool {
         if self.large.is_none() {
             let Some(length) = self.length().filter(|length| is_large(*length)) else { return true };
             self.buffer.advance(4);
@@ -182,7 +182,7 @@ impl FrameReader {
     }
 
     /// Waits until the memory for the next step of the current frame is reserved. Cancellation safe.
-    pub async fn wait_for_memory(&mut self) {
+    pub(crate) async fn wait_for_memory(&mut self) {
         let first_step = self.large_frame_bytes;
         let Some(large) = &mut self.large else { return };
         let step = large.next_step(first_step);
@@ -263,7 +263,7 @@ mod tests {
     }
 
     fn content(length: usize) -> Vec<u8> {
-        (0..length).map(|place| ((place + length) % 251) as u8).collect()
+        (0..length).map(|index| ((index + length) % 251) as u8).collect()
     }
 
     fn framed(lengths: &[usize]) -> Vec<u8> {

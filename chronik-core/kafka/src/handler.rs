@@ -30,7 +30,7 @@ impl Call {
     }
 
     /// The quota for created and deleted partitions. From version `error_since` on, the client knows the error for it.
-    pub fn mutation_quota(&self, error_since: i16) -> Option<MutationQuota> {
+    pub(crate) fn mutation_quota(&self, error_since: i16) -> Option<MutationQuota> {
         self.broker.quotas.of_client(&self.context)?.mutations(self.version() >= error_since)
     }
 
@@ -100,7 +100,7 @@ pub enum Reply<R> {
     Nothing,
     /// The request changes nothing and may have a large response. It is started when all earlier requests of its
     /// connection are answered, so that no memory is held for a response that cannot be sent yet.
-    InTurn(Pin<Box<dyn Future<Output = R> + Send>>),
+    InOrder(Pin<Box<dyn Future<Output = R> + Send>>),
     /// The request has taken effect. The response follows later.
     Later(Pin<Box<dyn Future<Output = R> + Send>>),
     /// The request takes effect while the future runs. The connection's next request waits for it.
@@ -112,8 +112,8 @@ pub enum Reply<R> {
 }
 
 impl<R> Reply<R> {
-    pub fn in_turn(future: impl Future<Output = R> + Send + 'static) -> Self {
-        Reply::InTurn(Box::pin(future))
+    pub fn in_order(future: impl Future<Output = R> + Send + 'static) -> Self {
+        Reply::InOrder(Box::pin(future))
     }
 
     pub fn later(future: impl Future<Output = R> + Send + 'static) -> Self {
@@ -203,7 +203,7 @@ where
         Reply::Now(response) => return Ok(Answer::Ready(encode(response, processing.took))),
         Reply::Nothing => return Ok(Answer::Nothing),
         Reply::Close(close) => return Err(close),
-        Reply::InTurn(future) => return Ok(Answer::InTurn(Box::pin(completed(future, processing, encode)))),
+        Reply::InOrder(future) => return Ok(Answer::InOrder(Box::pin(completed(future, processing, encode)))),
         Reply::Later(future) => (Box::pin(completed(future, processing, encode)), false),
         Reply::Exclusive(future) => (Box::pin(completed(future, processing, encode)), true),
         Reply::ExclusiveNothing(future) => (Box::pin(async move { future.await.map(|()| None) }), true),

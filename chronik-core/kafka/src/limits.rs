@@ -5,7 +5,7 @@ use chronik_config::Config;
 use chronik_proto_kafka::ErrorCode;
 
 /// Logs a warning if a limit has caused the error. Returns the code.
-pub fn with_warning(config: &Config, code: ErrorCode) -> ErrorCode {
+pub(crate) fn with_warning(config: &Config, code: ErrorCode) -> ErrorCode {
     if let Some(why) = exceeded(config, code) {
         tracing::warn!("a client was refused: {why}; correct the client, or change the limit");
     }

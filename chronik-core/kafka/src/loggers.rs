@@ -27,7 +27,7 @@ const LEVELS: [(&str, LevelFilter); 7] = [
 type LoggerError = (ErrorCode, String);
 
 /// Whether a request that the controller serves otherwise is about log levels alone.
-pub fn concerns_only_loggers(key: i16, version: i16, body: &Decoder) -> bool {
+pub(crate) fn concerns_only_loggers(key: i16, version: i16, body: &Decoder) -> bool {
     key == IncrementalAlterConfigsRequest::KEY
         && decode_request::<IncrementalAlterConfigsRequest>(&mut body.clone(), version).is_ok_and(|request| {
             !request.resources.is_empty()
@@ -36,7 +36,7 @@ pub fn concerns_only_loggers(key: i16, version: i16, body: &Decoder) -> bool {
 }
 
 /// A resource's name must be the id of the broker that is asked.
-pub fn check_own_id(call: &Call, name: &str, or: &str) -> Result<(), LoggerError> {
+pub(crate) fn check_own_id(call: &Call, name: &str, or: &str) -> Result<(), LoggerError> {
     let own = call.broker.node.0;
     match name.parse::<i32>() {
         Ok(id) if id == own => Ok(()),

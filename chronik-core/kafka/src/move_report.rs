@@ -14,8 +14,8 @@ use std::collections::BTreeSet;
 pub async fn moves(call: Call, _: DescribeMoves) -> Outcome<Moves> {
     let (mut image, mut voters) = (Image::clone(&call.broker.metadata.image()), BTreeSet::new());
     if let Some(cluster) = &call.broker.cluster {
-        image.set_obstacles(cluster.controller_client.obstacles());
-        image.set_rooms(cluster.controller_client.rooms());
+        image.set_demotion_reasons(cluster.controller_client.demotion_reasons());
+        image.set_cluster_space(cluster.controller_client.cluster_space());
         let status = cluster.status.borrow();
         voters.extend(status.members.iter().filter(|(_, votes)| *votes).map(|(member, _)| member.node()));
     }
@@ -34,7 +34,7 @@ pub async fn moves(call: Call, _: DescribeMoves) -> Outcome<Moves> {
         rate: image.move_rate().unwrap_or(0),
         rebalance: (!image.rebalancing().is_empty()).then_some(RunningRebalance { copies: copies.collect() }),
         counts: counts(&call, &image),
-        hindrances: controller::hindrances(&image, &voters),
+        hindrances: controller::blockers(&image, &voters),
     })
 }
 

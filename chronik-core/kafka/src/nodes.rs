@@ -57,7 +57,7 @@ pub fn addresses(call: &Call, image: &Image) -> Vec<Address> {
 }
 
 /// Whether the broker has a listener with the same name as the caller's.
-pub fn is_reachable(call: &Call, broker: &Broker) -> bool {
+pub(crate) fn is_reachable(call: &Call, broker: &Broker) -> bool {
     let name = &call.context.connection.listener.config.name;
     broker.id == call.broker.node || broker.listeners.iter().any(|other| other.name == *name)
 }

@@ -45,7 +45,7 @@ impl OwnRequests {
         let context = RequestContext { connection, identity, client_id: None, api: R::NAME, api_key: R::KEY, version };
         match request.handle(Call { broker: broker.clone(), context }) {
             Reply::Now(response) => Some(response),
-            Reply::InTurn(response) | Reply::Later(response) | Reply::Exclusive(response) => {
+            Reply::InOrder(response) | Reply::Later(response) | Reply::Exclusive(response) => {
                 broker.runtime.timeout(timeout, response).await.ok()
             }
             Reply::Nothing | Reply::ExclusiveNothing(_) | Reply::Close(_) => None,

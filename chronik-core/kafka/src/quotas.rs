@@ -84,7 +84,7 @@ impl std::fmt::Debug for ConnectionQuotas {
 
 impl ConnectionQuotas {
     /// How long the connection's requests are not read.
-    pub fn pause_left(&self, now: impl FnOnce() -> Monotonic) -> Duration {
+    pub(crate) fn pause_left(&self, now: impl FnOnce() -> Monotonic) -> Duration {
         match self.paused_until.load(Ordering::Relaxed) {
             0 => Duration::ZERO,
             until => Duration::from_nanos(until).saturating_sub(now().0),
@@ -233,12 +233,12 @@ impl Client {
     }
 
     /// The most bytes of records that a fetch can return without exceeding the quota.
-    pub fn fetch_bytes_max(&self) -> usize {
+    pub(crate) fn fetch_bytes_max(&self) -> usize {
         self.limits.fetch.as_ref().map_or(usize::MAX, |limit| largest_use(limit.per_second) as usize)
     }
 
     /// Counts the bytes of the records of a fetch. Returns `false` if the response must not contain them.
-    pub fn may_fetch(&self, bytes: usize) -> bool {
+    pub(crate) fn may_fetch(&self, bytes: usize) -> bool {
         let Some(limit) = self.limits.fetch.as_ref().filter(|_| bytes > 0) else { return true };
         let now = self.now();
         let used = lock(&limit.used).try_add(now, bytes as f64, limit.per_second);
@@ -247,7 +247,7 @@ impl Client {
     }
 
     /// The clock that measures the processing time of requests, if there is a quota for it.
-    pub fn request_clock(&self) -> Option<&Runtime> {
+    pub(crate) fn request_clock(&self) -> Option<&Runtime> {
         self.limits.request.as_ref().map(|_| &self.quotas.runtime)
     }
 
@@ -266,7 +266,7 @@ impl Client {
     }
 
     /// Pauses the connection as the controller has asked for.
-    pub fn pause_as_told(&self, throttle_time_ms: i32) {
+    pub(crate) fn pause_as_told(&self, throttle_time_ms: i32) {
         let pause = Duration::from_millis(u64::try_from(throttle_time_ms).unwrap_or(0));
         self.connection.quotas.pause(self.now(), pause);
     }

@@ -29,16 +29,7 @@ pub(super) enum Begun<'a> {
 
 /// Reads batches. With `read_committed`, also returns the aborted transactions in them, by their first offsets. `None` if they
 /// are not on this node yet: [`Partition::wake_on_change`] reports when they may be.
-pub async fn read(
-    broker: &Broker,
-    partition: &Arc<Partition>,
-    range: ReadRange,
-    read_committed: bool,
-) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode> {
-    read_as(broker, ReaderId::default, partition, range, read_committed).await
-}
-
-/// Like [`read`]. Downloaded records stay in memory until this connection has read them.
+/// Downloaded records stay in memory until this connection has read them.
 pub(super) async fn read_for(
     call: &Call,
     partition: &Arc<Partition>,
@@ -133,7 +124,7 @@ fn local_result(
 }
 
 /// The epochs of the local log, and those of the remote tier if `asked` may end there. `None` while they are being downloaded.
-pub fn with_uploaded_epochs(
+pub(crate) fn with_uploaded_epochs(
     broker: &Broker,
     partition: &Arc<Partition>,
     asked: LeaderEpoch,
@@ -153,7 +144,7 @@ pub fn with_uploaded_epochs(
 
 /// Up to which offset the log of a mirrored topic has what a client has read from the source, or will get it. `None` while the
 /// epochs of the remote tier are being downloaded.
-pub fn end_of_source_epochs(broker: &Broker, partition: &Arc<Partition>, log: MirroredLog) -> Option<Offset> {
+pub(crate) fn end_of_source_epochs(broker: &Broker, partition: &Arc<Partition>, log: MirroredLog) -> Option<Offset> {
     let Some(common) = log.last_common_epoch() else { return Some(Offset(i64::MAX)) };
     let (local, log_end) = partition.with_epochs(|epochs, log_end| (epochs.clone(), log_end));
     let epochs = with_uploaded_epochs(broker, partition, common, local)?;
@@ -161,7 +152,7 @@ pub fn end_of_source_epochs(broker: &Broker, partition: &Arc<Partition>, log: Mi
 }
 
 /// The ranges of files as the records of a response.
-pub fn sent_from_files(parts: Vec<wal::InFile>) -> Records {
+pub(crate) fn sent_from_files(parts: Vec<wal::InFile>) -> Records {
     parts.into_iter().map(|wal::InFile { file, position, bytes }| InFile { file, position, bytes }).collect()
 }
 
@@ -188,7 +179,7 @@ pub fn with_permit(records: Payload, mut permit: MemoryPermit) -> Records {
 }
 
 /// The error code for a failed read. Errors that concern the operator are logged.
-pub fn read_error(broker: &Broker, partition: &Arc<Partition>, failure: WalError) -> ErrorCode {
+pub(crate) fn read_error(broker: &Broker, partition: &Arc<Partition>, failure: WalError) -> ErrorCode {
     if partition.is_closed() {
         return resolve::dropped_replica_error(broker, partition.id());
     }

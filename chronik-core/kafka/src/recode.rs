@@ -62,7 +62,7 @@ pub fn check(
 }
 
 /// Like [`check`]. If the batch is decompressed, `reader` gets its records in pieces, until the check ends.
-pub fn check_reading(
+pub(crate) fn check_reading(
     sent: &bytes::Bytes,
     requirements: &BatchRequirements,
     at_once_bytes: &mut usize,
@@ -181,7 +181,7 @@ impl Recode {
     }
 
     /// Like [`Recode::run`]. `reader` gets the records in pieces, or only their beginning if they must be renumbered.
-    pub fn run_reading(self, now: Timestamp, reader: &mut dyn FnMut(&[u8])) -> Result<CheckedBatch, Rejection> {
+    pub(crate) fn run_reading(self, now: Timestamp, reader: &mut dyn FnMut(&[u8])) -> Result<CheckedBatch, Rejection> {
         let Recode { batch, requirements: BatchRequirements { rules, policy, inflated_bytes_max } } = &self;
         let sent = batch.header.attributes.compression().unwrap_or_default();
         let (wanted, level) = match *policy {
@@ -222,7 +222,7 @@ impl Recode {
 }
 
 /// Runs `work` in the blocking pool, as soon as [`Broker::computations`] permits.
-pub async fn in_pool<T: Send + 'static>(broker: &Broker, work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn in_pool<T: Send + 'static>(broker: &Broker, work: impl FnOnce() -> T + Send + 'static) -> T {
     // The semaphore is never closed.
     let permit = broker.computations.clone().acquire_owned().await;
     let work = move || {

@@ -23,7 +23,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 /// Responses are sent together up to this size.
-const ANSWERS_GATHERED_BYTES: usize = 64 * 1024;
+const ANSWERS_COALESCED_BYTES: usize = 64 * 1024;
 
 /// The limits of one connection's pending requests.
 #[derive(Clone, Copy, Debug)]
@@ -58,7 +58,7 @@ struct Pending {
 enum Work {
     Ready(Encoded),
     Later(Working),
-    InTurn(Working),
+    InOrder(Working),
 }
 
 /// Complete responses, in order.
@@ -105,7 +105,7 @@ impl Requests {
             Answer::Ready(encoded) => Work::Ready(encoded),
             Answer::Nothing => return Ok(()),
             Answer::Later(working) => Work::Later(working),
-            Answer::InTurn(working) => Work::InTurn(working),
+            Answer::InOrder(working) => Work::InOrder(working),
             Answer::Exclusive(working) => {
                 self.effect = dispatch.effect().cloned();
                 // The dispatcher may have polled it.
@@ -172,12 +172,12 @@ struct Front<'a> {
 impl Future for Front<'_> {
     type Output = Result<(), Close>;
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let (mut answered, mut gathered_bytes) = (0, 0);
+        let (mut answered, mut coalesced_bytes) = (0, 0);
         for pending in self.pending.iter_mut() {
             let outcome = match &mut pending.work {
                 Work::Ready(_) => None,
-                Work::InTurn(_) if answered > 0 => break,
-                Work::Later(working) | Work::InTurn(working) => match working.as_mut().poll(cx) {
+                Work::InOrder(_) if answered > 0 => break,
+                Work::Later(working) | Work::InOrder(working) => match working.as_mut().poll(cx) {
                     Poll::Ready(outcome) => Some(outcome),
                     Poll::Pending => break,
                 },
@@ -194,9 +194,9 @@ impl Future for Front<'_> {
             }
             answered += 1;
             if let Work::Ready(encoded) = &pending.work {
-                gathered_bytes += encoded.iter().map(Part::len).sum::<usize>();
+                coalesced_bytes += encoded.iter().map(Part::len).sum::<usize>();
             }
-            if gathered_bytes >= ANSWERS_GATHERED_BYTES {
+            if coalesced_bytes >= ANSWERS_COALESCED_BYTES {
                 break;
             }
         }

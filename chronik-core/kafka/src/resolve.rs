@@ -36,7 +36,7 @@ pub fn topic<'a>(image: &'a Image, wanted: &TopicRef) -> Result<&'a Arc<Topic>, 
 
 /// The topic, if the client may carry out the operation on it. The answer for a name does not depend on whether such a
 /// topic exists. Ids are random, so clients cannot guess them.
-pub fn authorized_topic<'a>(
+pub(crate) fn authorized_topic<'a>(
     call: &Call,
     image: &'a Image,
     wanted: &TopicRef,
@@ -46,7 +46,7 @@ pub fn authorized_topic<'a>(
 }
 
 /// Like [`authorized_topic`]. `allows` decides by the topic's name.
-pub fn topic_if<'a>(
+pub(crate) fn topic_if<'a>(
     image: &'a Image,
     wanted: &TopicRef,
     allows: impl FnOnce(&str) -> bool,
@@ -94,7 +94,7 @@ pub fn leader(broker: &Broker, topic: &Topic, index: i32) -> Result<Arc<Replica>
 }
 
 /// Whether this broker may answer with a final error that depends on its log. Otherwise another broker may lead the partition by
-/// now: see [`chronik_core::vitals::confirmation`].
+/// now: see [`chronik_core::outlier::confirmation`].
 pub(super) fn is_confirmed_leader(broker: &Broker, partition: &Replica) -> bool {
     let Some(cluster) = &broker.cluster else { return true };
     let session = broker.config.cluster.session_timeout_ms.duration();
@@ -104,7 +104,7 @@ pub(super) fn is_confirmed_leader(broker: &Broker, partition: &Replica) -> bool 
 
 /// The error code for a request whose replica was dropped in the meantime: its topic was deleted, or the replica was
 /// moved.
-pub fn dropped_replica_error(broker: &Broker, log: LogId) -> ErrorCode {
+pub(crate) fn dropped_replica_error(broker: &Broker, log: LogId) -> ErrorCode {
     match broker.metadata.image().partition(log.topic, log.partition) {
         Some(_) => ErrorCode::NOT_LEADER_OR_FOLLOWER,
         None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -112,7 +112,7 @@ pub fn dropped_replica_error(broker: &Broker, log: LogId) -> ErrorCode {
 }
 
 /// Compares the client's leader epoch (−1: unknown) with the current one (KIP-320).
-pub fn check_leader_epoch(known: i32, current: i32) -> Result<(), ErrorCode> {
+pub(crate) fn check_leader_epoch(known: i32, current: i32) -> Result<(), ErrorCode> {
     match known {
         ..0 => Ok(()),
         known if known < current => Err(ErrorCode::FENCED_LEADER_EPOCH),
@@ -122,7 +122,7 @@ pub fn check_leader_epoch(known: i32, current: i32) -> Result<(), ErrorCode> {
 }
 
 /// Removes duplicates, since a small request could otherwise produce an arbitrarily large response.
-pub fn without_duplicates<T, K: Ord>(named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
+pub(crate) fn without_duplicates<T, K: Ord>(named: Vec<T>, key: impl Fn(&T) -> K) -> Vec<T> {
     let mut seen = BTreeSet::new();
     named.into_iter().filter(|one| seen.insert(key(one))).collect()
 }

@@ -128,9 +128,9 @@ mod tests {
         let mut parts = VecDeque::from([in_memory(90), in_file(1, 2_000_000), in_memory(1), in_memory(300_000)]);
         let mut expected = [&content[..90], &content[1..2_000_001], &content[..1], &content[..300_000]].concat();
         // More ranges than a pipe has pages, with headers between them.
-        for place in 0..400 {
-            parts.push_back(in_file(place * 5064 + 64, 5000));
-            expected.extend_from_slice(&content[place * 5064 + 64..][..5000]);
+        for index in 0..400 {
+            parts.push_back(in_file(index * 5064 + 64, 5000));
+            expected.extend_from_slice(&content[index * 5064 + 64..][..5000]);
         }
         parts.push_back(in_memory(3));
         expected.extend_from_slice(&content[..3]);

@@ -7,7 +7,7 @@ mod background;
 mod downtime;
 mod lost_schemas;
 mod older_metadata;
-mod vitals;
+mod outlier;
 
 use crate::authorizer::Authorizer;
 use crate::broker::{Broker, ClusterHandles};
@@ -103,7 +103,7 @@ pub enum StartError {
     #[error("the log of the schema registry has lost records, and that cannot be written to the metadata: {0}")]
     LostSchemas(String),
     #[error("a file in the data directory cannot be read")]
-    Notes(#[source] std::io::Error),
+    StateFiles(#[source] std::io::Error),
     #[error("the disks cannot be used: {0}")]
     Disks(String),
     #[error("the disks cannot be used")]
@@ -127,7 +127,7 @@ pub struct Begun {
     /// The registration of this process, in a cluster.
     pub broker_epoch: Option<Offset>,
     /// Notified when a log has refused records because there is no free space.
-    no_room: Arc<Notify>,
+    no_space: Arc<Notify>,
     coordinator_snapshots: snapshot::Settings,
     compaction: compaction::Timing,
 }
@@ -154,7 +154,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         // Only the Raft log is written before that, so the node can return to its earlier release.
         metadata.subscribe().wait_for(|image| image.is_migrated()).await.map_err(|_| StartError::MetadataStopped)?;
         let node = NodeId(config.node.id);
-        let no_room = Arc::new(Notify::new());
+        let no_space = Arc::new(Notify::new());
         let store_channel = cluster.is_some().then(|| StoreChannel::new(&config, runtime.clone(), channel.clone()));
         if let Some(store_channel) = &store_channel {
             channel = store_channel.clone();
@@ -162,17 +162,17 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         let context = PartitionContext {
             totals: Arc::new(Totals::new(&config)),
             sampling: Arc::new(Sampling::new(metrics.ack_stages.clone())),
-            no_room: no_room.clone(),
+            no_space: no_space.clone(),
             observer,
             ..PartitionContext::new(node, channel, runtime.clone())
         };
         let partitions = Arc::new(PartitionTable::new(engines, context));
-        vitals::read_notes(&partitions).await.map_err(StartError::Notes)?;
+        outlier::read_state_files(&partitions).await.map_err(StartError::StateFiles)?;
         // The metadata of a cluster's node may not be complete yet.
         let has_data = cluster.is_some() || metadata.image().topics_and_partitions() > 0;
-        downtime::resume(&partitions, &config, has_data).await.map_err(StartError::Notes)?;
+        downtime::resume(&partitions, &config, has_data).await.map_err(StartError::StateFiles)?;
         partitions.totals().damage.serve();
-        partitions.second_logs.leave_room(config.storage.segment.free_bytes_min.as_u64());
+        partitions.future_logs.reserve_space(config.storage.segment.free_bytes_min.as_u64());
         let replicas = Arc::new(ReplicaManager {
             node,
             is_alone: cluster.is_none(),
@@ -189,7 +189,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         let mut broker_epoch = None;
         let mut handles = None;
         if let Some(cluster) = cluster {
-            vitals::first_comparison(&runtime).await;
+            outlier::first_comparison(&runtime).await;
             partitions.read_watermarks(cluster.directory_id).await;
             let mut losses = find_losses(&config, &replicas, &metadata.image(), cluster.clean).await?;
             let mut incarnation = cluster.incarnation;
@@ -231,7 +231,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
         }
-        partitions.note_losses_of_start(&metadata.image());
+        partitions.add_losses_of_start(&metadata.image());
         engines.doubts_are_reported();
         metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
         if own_schemas.is_some_and(|log| partitions.damaged().contains(&log)) {
@@ -264,7 +264,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             replicas,
             remote,
             broker_epoch,
-            no_room,
+            no_space,
             coordinator_snapshots,
             compaction,
         })
@@ -315,13 +315,13 @@ impl Begun {
                 replicas,
                 remote,
                 broker_epoch,
-                no_room,
+                no_space,
                 coordinator_snapshots,
                 compaction,
             } = self;
             let node = NodeId(config.node.id);
             let controller_client = cluster.as_ref().map(|cluster| cluster.controller_client.clone());
-            let obstacles = cluster.as_ref().map(|cluster| cluster.obstacles.clone()).unwrap_or_default();
+            let demotion_reasons = cluster.as_ref().map(|cluster| cluster.demotion_reasons.clone()).unwrap_or_default();
             let creation = TopicCreator::new(runtime.clone(), metadata.clone(), controller_client.clone());
             let context = LookupContext {
                 node,
@@ -401,7 +401,7 @@ impl Begun {
                 computations: Arc::new(Semaphore::new(processors)),
                 config,
             });
-            let mut tasks = vitals::spawn(&broker, turn_away);
+            let mut tasks = outlier::spawn(&broker, turn_away);
             tasks.extend(background::of_every_node(&broker, compaction));
             let (wants_shutdown, wanted) = watch::channel(false);
             let (allow, may_stop) = watch::channel(false);
@@ -415,11 +415,11 @@ impl Begun {
                     broker_epoch,
                     every: broker.config.cluster.heartbeat_ms.duration(),
                     wants_shutdown: wanted,
-                    obstacles: obstacles.subscribe(),
+                    demotion_reasons: demotion_reasons.subscribe(),
                     may_stop: allow,
                 };
                 let (report, reported) = oneshot::channel();
-                tasks.extend(background::of_cluster_node(&broker, heartbeats, report, obstacles, no_room));
+                tasks.extend(background::of_cluster_node(&broker, heartbeats, report, demotion_reasons, no_space));
                 replaced = Some(reported);
             }
             Running { broker, tasks, replaced, wants_shutdown, may_stop }

@@ -83,7 +83,7 @@ impl ClientStream {
 
     /// Tells the client that the connection ends here and was not cut, as far as the protocol can express that. Does not
     /// wait.
-    pub fn say_goodbye(&mut self) {
+    pub(crate) fn say_goodbye(&mut self) {
         if let Self::Tls(stream) = self {
             stream.send_close_notify();
         }

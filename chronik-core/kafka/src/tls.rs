@@ -171,7 +171,7 @@ impl TlsStream {
     }
 
     /// Tells the client that nothing follows. Does not wait.
-    pub fn send_close_notify(&mut self) {
+    pub(crate) fn send_close_notify(&mut self) {
         self.session.send_close_notify();
         // The client sees the end of the connection in any case.
         let _ = self.send_encrypted();

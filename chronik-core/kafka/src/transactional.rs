@@ -13,17 +13,17 @@ pub fn identity(producer_id: i64, epoch: i16) -> Identity {
 }
 
 /// Whether the client is authorized to write in transactions with this id.
-pub fn check_id(call: &Call, id: &str) -> Result<(), ErrorCode> {
+pub(crate) fn check_id(call: &Call, id: &str) -> Result<(), ErrorCode> {
     call.require(Operation::Write, Resource::TransactionalId(id))
 }
 
 /// The error code for a client that knows PRODUCER_FENCED only from version `since` on.
-pub fn fenced_code(call: &Call, since: i16, code: ErrorCode) -> ErrorCode {
+pub(crate) fn fenced_code(call: &Call, since: i16, code: ErrorCode) -> ErrorCode {
     if code == ErrorCode::PRODUCER_FENCED && call.version() < since { ErrorCode::INVALID_PRODUCER_EPOCH } else { code }
 }
 
 /// An unused producer id, if the next epoch of this transactional id may need one. `None` is an id that does not exist.
-pub async fn fresh_producer_id(
+pub(crate) async fn fresh_producer_id(
     call: &Call,
     shard: &TransactionShard,
     id: &str,

@@ -113,7 +113,7 @@ impl KafkaError for UndoError {
     /// None of them is retriable: the operator must decide.
     fn code(&self) -> ErrorCode {
         match self {
-            UndoError::NotKept(_) => ErrorCode::RESOURCE_NOT_FOUND,
+            UndoError::NotRestorable(_) => ErrorCode::RESOURCE_NOT_FOUND,
             UndoError::NameTaken(_) | UndoError::NameOfRegistry(_) | UndoError::NameOfMirror(_) => {
                 ErrorCode::TOPIC_ALREADY_EXISTS
             }

@@ -1,11 +1,11 @@
-//! Applies the last comparison of the clocks ([`chronik_core::vitals::clock`]) to all readings of the wall clock.
+//! Applies the last comparison of the clocks ([`chronik_core::outlier::clock`]) to all readings of the wall clock.
 
 use crate::{Runtime, lock};
 use chronik_core::ids::NodeId;
+use chronik_core::outlier::clock::{self, Clocks, Leeway, Reading};
+use chronik_core::outlier::downtime::{Holds, Stored};
 use chronik_core::problems::findings::of_clock;
 use chronik_core::time::{Now, Timestamp};
-use chronik_core::vitals::clock::{self, Clocks, Leeway, Reading};
-use chronik_core::vitals::downtime::{Holds, Stored};
 use std::mem::discriminant;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};

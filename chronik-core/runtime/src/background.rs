@@ -38,7 +38,7 @@ impl Background {
     }
 
     /// Lets a new thread take the further jobs, if one is running now. The present thread ends with that job.
-    pub fn leave_job_behind(&self, runtime: &Handle) {
+    pub(crate) fn leave_job_behind(&self, runtime: &Handle) {
         let Some((_, queue)) = &*lock(&self.0) else { return };
         let mut worker = lock(&queue.worker);
         let (number, is_busy) = *worker;

@@ -45,7 +45,7 @@ impl IdleSpawner {
     }
 
     /// Returns the task if the caller must start it.
-    pub fn try_spawn(&self, task: Work) -> Result<(), Work> {
+    pub(crate) fn try_spawn(&self, task: Work) -> Result<(), Work> {
         if !self.do_all_workers_sleep() {
             return Err(task);
         }

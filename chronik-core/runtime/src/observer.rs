@@ -5,7 +5,7 @@ use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::raft::Mark;
+use chronik_core::metadata::raft::EntryId;
 use chronik_core::partition::flush::Flush;
 use chronik_core::wal::{OpenOptions, Wal};
 use std::ops::Range;
@@ -17,8 +17,8 @@ pub trait Observer: Send + Sync {
     /// A replica begins with a log that was just opened.
     fn replica_opened(&self, log: LogId) -> Box<dyn ReplicaObserver>;
     /// An entry of the metadata log was applied. `content` is empty for entries without records.
-    fn metadata_applied(&self, at: Mark, content: &Bytes, image: &Image);
-    fn snapshot_installed(&self, at: Mark, image: &Image);
+    fn metadata_applied(&self, at: EntryId, content: &Bytes, image: &Image);
+    fn snapshot_installed(&self, at: EntryId, image: &Image);
     /// Whether the node writes to its metadata log now.
     fn metadata_persists(&self, is_writing: bool);
     /// This node is the controller in this term.

@@ -36,13 +36,13 @@ const QUIET: Duration = Duration::from_millis(100);
 /// How soon the thread exits after the `StallWatch` was dropped.
 const LEAVE_WITHIN: Duration = Duration::from_secs(1);
 /// Slots for writing threads. More threads share slots, and a shared slot may hide a slow write.
-const PLACES: usize = 64;
+const SLOTS: usize = 64;
 
 /// Observes the writes of one runtime.
 pub struct StallWatch {
     start: Instant,
     /// When each thread's current write began, in microseconds since `start`; zero if there is none.
-    began_us: [CachePadded<AtomicU64>; PLACES],
+    began_us: [CachePadded<AtomicU64>; SLOTS],
     /// A write has begun since the last check.
     has_written: AtomicBool,
     asleep: AtomicBool,
@@ -52,9 +52,9 @@ pub struct StallWatch {
 }
 
 thread_local! {
-    static PLACE: usize = {
+    static SLOT: usize = {
         static NEXT: AtomicUsize = AtomicUsize::new(0);
-        NEXT.fetch_add(1, Ordering::Relaxed) % PLACES
+        NEXT.fetch_add(1, Ordering::Relaxed) % SLOTS
     };
 }
 
@@ -69,7 +69,7 @@ impl StallWatch {
         })?;
         let watch = Arc::new(Self {
             start: Instant::now(),
-            began_us: [const { CachePadded::new(AtomicU64::new(0)) }; PLACES],
+            began_us: [const { CachePadded::new(AtomicU64::new(0)) }; SLOTS],
             has_written: AtomicBool::new(false),
             asleep: AtomicBool::new(false),
             slow_until_us: AtomicU64::new(0),
@@ -82,9 +82,9 @@ impl StallWatch {
 
     /// Runs `write` and observes its duration.
     pub fn during<R>(&self, write: impl FnOnce() -> R) -> R {
-        let place = PLACE.with(|place| &self.began_us[*place]);
+        let slot = SLOT.with(|slot| &self.began_us[*slot]);
         let now_us = self.now_us();
-        place.store(now_us.max(1), Ordering::SeqCst);
+        slot.store(now_us.max(1), Ordering::SeqCst);
         if !self.has_written.load(Ordering::Relaxed) {
             self.has_written.store(true, Ordering::Relaxed);
         }
@@ -95,7 +95,7 @@ impl StallWatch {
             true => tokio::task::block_in_place(write),
             false => write(),
         };
-        place.store(0, Ordering::SeqCst);
+        slot.store(0, Ordering::SeqCst);
         result
     }
 

@@ -12,7 +12,7 @@ use crate::time::Timestamp;
 
 /// The result of filtering a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Remains {
+pub enum FilterResult {
     /// Every record. The batch is unchanged.
     All,
     /// These records, uncompressed. Length, codec and checksum of the header are not set.
@@ -59,7 +59,7 @@ impl Filter {
     }
 
     /// Selects the records of a batch. `records` are its decompressed records. The record at the offset `last` remains in any case.
-    pub fn apply(&mut self, header: &Header, records: &[u8], last: Option<Offset>) -> Result<Remains, NotARecord> {
+    pub fn apply(&mut self, header: &Header, records: &[u8], last: Option<Offset>) -> Result<FilterResult, NotARecord> {
         let horizon = header.delete_horizon();
         let mut all = Records::new(records);
         let (mut kept, mut count, mut has_tombstones) = (Vec::new(), 0, false);
@@ -87,10 +87,10 @@ impl Filter {
         let new_horizon = (has_tombstones && horizon.is_none() && is_read)
             .then(|| Timestamp(self.now.0.saturating_add(self.delete_retention_ms)));
         if count == 0 {
-            return Ok(Remains::Nothing);
+            return Ok(FilterResult::Nothing);
         }
         if count == header.records_count && new_horizon.is_none() {
-            return Ok(Remains::All);
+            return Ok(FilterResult::All);
         }
         let mut header = Header { records_count: count, ..*header };
         if !header.attributes.is_log_append_time() {
@@ -106,23 +106,23 @@ impl Filter {
                 header = header.with_delete_horizon(horizon);
             }
         }
-        Ok(Remains::Some { header, records: remaining })
+        Ok(FilterResult::Some { header, records: remaining })
     }
 
     /// Decides about the marker of a transaction of which no batch is left. It is kept as long as a tombstone, for replicas
     /// that have such a batch.
-    pub fn apply_to_marker(&mut self, header: &Header, records: &[u8]) -> Result<Remains, NotARecord> {
+    pub fn apply_to_marker(&mut self, header: &Header, records: &[u8]) -> Result<FilterResult, NotARecord> {
         if self.has_expired(header, header.base_offset) {
             self.removed_tombstones_end = header.next_offset();
-            return Ok(Remains::Nothing);
+            return Ok(FilterResult::Nothing);
         }
         if header.delete_horizon().is_some() {
-            return Ok(Remains::All);
+            return Ok(FilterResult::All);
         }
         let horizon = Timestamp(self.now.0.saturating_add(self.delete_retention_ms));
         let mut moved = Vec::with_capacity(records.len());
         move_base(records, header.base_timestamp, horizon, &mut moved)?;
-        Ok(Remains::Some { header: header.with_delete_horizon(horizon), records: moved })
+        Ok(FilterResult::Some { header: header.with_delete_horizon(horizon), records: moved })
     }
 }
 
@@ -181,12 +181,12 @@ mod tests {
     fn apply(keys: KeyMap, now: i64, batch: &Batch) -> Option<Batch> {
         let mut filter = Filter::new(keys, Timestamp(now), 500);
         match filter.apply(&batch.header, &batch.records, None).expect("valid records") {
-            Remains::All => Some(batch.clone()),
-            Remains::Some { header, records } => {
+            FilterResult::All => Some(batch.clone()),
+            FilterResult::Some { header, records } => {
                 let left = Batch { header, records: Default::default() };
                 Some(left.with_records(Compression::None, records.into()))
             }
-            Remains::Nothing => None,
+            FilterResult::Nothing => None,
         }
     }
 

@@ -69,8 +69,8 @@ impl KeyMap {
         let is_last = next > self.entries_max / LAST_STEP;
         let larger = vec![0; if is_last { self.entries_max } else { next }];
         for entry in std::mem::replace(&mut self.entries, larger).into_iter().filter(|entry| *entry != 0) {
-            let place = self.find(entry & !DISTANCE_MASK);
-            self.entries[place] = entry;
+            let index = self.find(entry & !DISTANCE_MASK);
+            self.entries[index] = entry;
         }
     }
 
@@ -103,22 +103,22 @@ impl KeyMap {
 
     /// The index of the entry with this hash, or of the empty entry where it belongs.
     fn find(&self, hash: u128) -> usize {
-        let mut place = (((hash >> 64) * self.entries.len() as u128) >> 64) as usize;
-        while self.entries[place] != 0 && self.entries[place] & !DISTANCE_MASK != hash {
-            place += 1;
-            if place == self.entries.len() {
-                place = 0;
+        let mut index = (((hash >> 64) * self.entries.len() as u128) >> 64) as usize;
+        while self.entries[index] != 0 && self.entries[index] & !DISTANCE_MASK != hash {
+            index += 1;
+            if index == self.entries.len() {
+                index = 0;
             }
         }
-        place
+        index
     }
 
     /// Sets the latest offset of a key. Records are added in the order of their offsets.
     pub fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
         let distance = u128::from(offset.since(self.from)) + 1;
         let hash = self.hash(key);
-        let mut place = self.find(hash);
-        let is_new = self.entries[place] == 0;
+        let mut index = self.find(hash);
+        let is_new = self.entries[index] == 0;
         if distance > DISTANCE_MASK {
             return Err(Full);
         }
@@ -128,10 +128,10 @@ impl KeyMap {
                 return Err(Full);
             }
             self.grow();
-            place = self.find(hash);
+            index = self.find(hash);
         }
         self.keys += usize::from(is_new);
-        self.entries[place] = hash | distance;
+        self.entries[index] = hash | distance;
         Ok(())
     }
 

@@ -48,7 +48,7 @@ pub mod skipping;
 #[cfg(test)]
 mod tests;
 
-pub use filter::{Filter, Remains};
+pub use filter::{Filter, FilterResult};
 pub use gaps::Gaps;
 pub use history::ProducerHistory;
 pub use key_map::KeyMap;

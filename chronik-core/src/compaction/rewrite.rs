@@ -1,7 +1,7 @@
 //! Reads the keys of batches, and rewrites batches without the records that a compaction removes.
 
 use super::KeyMap;
-use super::filter::{Filter, Remains};
+use super::filter::{Filter, FilterResult};
 use super::gaps::{Gaps, emptied, is_filler};
 use super::history::{Markers, ProducerHistory};
 use crate::batch::{Batch, Compression, EndMarker, NotARecord, Records};
@@ -106,36 +106,36 @@ impl Rewriter {
         let is_removable_marker = self.markers.add(&batch) && self.last != Some(header.last_offset());
         let history = &self.markers.history;
         let unreadable = |why: NotARecord| Unreadable { at: header.base_offset, why: why.to_string() };
-        let remains = if header.records_count == 0 && !is_control {
-            Remains::Nothing
+        let filter_result = if header.records_count == 0 && !is_control {
+            FilterResult::Nothing
         } else if header.base_offset >= self.filter.keys.end() || is_control && !is_removable_marker {
-            Remains::All
+            FilterResult::All
         } else if is_control {
             self.filter.apply_to_marker(header, &batch.records).map_err(unreadable)?
         } else if history.is_aborted(header) {
-            Remains::Nothing
+            FilterResult::Nothing
         } else if let Some(records) = inflate(&batch, codecs)? {
             self.filter.apply(header, &records, self.last).map_err(unreadable)?
         } else {
             // The records are too large to be held in memory. They may have a value of any key, so a later tombstone of this
             // key must stay.
             self.filter.keeps_tombstones_from = Offset::ZERO;
-            Remains::All
+            FilterResult::All
         };
-        let remaining = match remains {
-            Remains::All => batch,
-            Remains::Some { header, records } => {
+        let remaining = match filter_result {
+            FilterResult::All => batch,
+            FilterResult::Some { header, records } => {
                 self.removes = true;
                 let codec = header.attributes.compression().unwrap_or_default();
                 let unreadable = |why| Unreadable { at: header.base_offset, why };
                 let records = codecs.deflate(codec, records.into()).map_err(unreadable)?;
                 Batch { header, records: Bytes::new() }.with_records(codec, records)
             }
-            Remains::Nothing if history.is_kept(header) => {
+            FilterResult::Nothing if history.is_kept(header) => {
                 self.removes |= header.records_count > 0;
                 emptied(&batch)
             }
-            Remains::Nothing => {
+            FilterResult::Nothing => {
                 self.removes |= !is_filler(header);
                 if is_control && EndMarker::of(&batch).is_some_and(|marker| !marker.commits) {
                     self.removed_aborts.push(header.base_offset);

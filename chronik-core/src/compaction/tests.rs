@@ -60,7 +60,7 @@ fn append(log: &mut Log, producers: &mut Producers, epoch: i32, rng: &mut Rng) {
         let records = batch.records.clone();
         batch.header.crc = batch.header.checksum(&records);
     }
-    producers.note(&batch.header, None, Timestamp(0), Offset(i64::MAX));
+    producers.record(&batch.header, None, Timestamp(0), Offset(i64::MAX));
     log.push(batch);
 }
 
@@ -69,7 +69,7 @@ fn end_transaction(log: &mut Log, producers: &mut Producers, producer: ProducerI
     let mut batch = marker.to_batch(producer, 0, Timestamp(5));
     batch.header.base_offset = log.last().map_or(Offset(0), |last| last.header.next_offset());
     batch.header.leader_epoch = LeaderEpoch(epoch);
-    producers.note(&batch.header, Some(marker), Timestamp(0), Offset(i64::MAX));
+    producers.record(&batch.header, Some(marker), Timestamp(0), Offset(i64::MAX));
     log.push(batch);
 }
 
@@ -206,7 +206,7 @@ fn compaction_keeps_the_last_value_of_each_key_and_all_offsets_epochs_and_produc
             assert_eq!(epochs(&left), epochs(&log), "each epoch must begin where it began");
             let mut again = Producers::default();
             for batch in &left {
-                again.note_again(&batch.header, EndMarker::of(batch), Timestamp(0), Offset(i64::MAX));
+                again.record_again(&batch.header, EndMarker::of(batch), Timestamp(0), Offset(i64::MAX));
             }
             assert_eq!(stable_end(&left, &again), stable_end(&log, &producers), "open transactions");
             assert_eq!(records(&left, &again), after, "aborted transactions");

@@ -8,9 +8,9 @@
 //! | 4 | there is a stale copy | [`Step::Verify`], and then [`Step::Delete`] or [`Step::SetAside`] |
 //! | 5 | the replica moves | [`Step::Truncate`] for a copy that differs, [`Step::Copy`] |
 
-use super::cover::{Basis, Covered, Uncovered};
-use super::mark::Mark;
-use super::{Copy, Kind, Place, best};
+use super::redundancy::{Basis, NotRedundant, Redundant};
+use super::role::CopyRole;
+use super::{Copy, Kind, LogLocation, best};
 use crate::disks::Number;
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::metadata::Image;
@@ -42,7 +42,7 @@ pub struct Replica {
     /// It may have records that its leader lacks.
     pub is_awaited: bool,
     /// Its topic is deleted and can be restored, so it cannot catch up.
-    pub is_kept: bool,
+    pub is_soft_deleted: bool,
     pub is_registry: bool,
     pub compacts: bool,
     /// The store has records, so the start of a log is not that of the partition.
@@ -74,9 +74,9 @@ impl Replica {
                 .iter()
                 .all(|it| !state.depends_on(*it) && (*it == node || is_offline(*it))),
             is_awaited: state.comparison.awaited.contains(&node),
-            is_kept: image.kept_topic(log.topic).is_some(),
+            is_soft_deleted: image.soft_deleted_topic(log.topic).is_some(),
             is_registry: image.schemas_log() == Some(log),
-            compacts: image.existing_or_kept(log.topic)?.config.cleanup_policy.compact,
+            compacts: image.existing_or_soft_deleted(log.topic)?.config.cleanup_policy.compact,
             has_uploads: image.pointer(log).is_some_and(|pointer| pointer.has_records()),
         })
     }
@@ -95,7 +95,7 @@ pub struct Lost {
 /// What the task of a replica's moves wants. Only that task removes listed stale copies of an open replica.
 #[derive(Clone, Debug, Default)]
 pub struct Moving {
-    pub to: Option<Place>,
+    pub to: Option<LogLocation>,
     /// The log in that location is not that of the serving log from this offset on.
     pub differs_from: Option<Offset>,
 }
@@ -105,11 +105,11 @@ pub struct Facts {
     pub replica: Replica,
     pub copies: Vec<Copy>,
     /// The locations that are recorded for the replica, and have no log or are offline.
-    pub gone: Vec<Place>,
+    pub gone: Vec<LogLocation>,
     /// Why another of its locations could not be examined.
-    pub unexamined: Option<(Place, String)>,
+    pub unexamined: Option<(LogLocation, String)>,
     /// The disks that lack space.
-    pub full: Vec<Place>,
+    pub full: Vec<LogLocation>,
     /// The serving log is open, and its replica is not offline.
     pub works: bool,
     /// The serving log has known damage.
@@ -125,7 +125,7 @@ pub struct Facts {
 /// A redundancy check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Test {
-    pub place: Place,
+    pub location: LogLocation,
     pub from: Offset,
     /// The node that is read. `None` for the serving log.
     pub peer: Option<NodeId>,
@@ -135,11 +135,11 @@ pub struct Test {
 /// The results of recent steps.
 #[derive(Clone, Debug, Default)]
 pub struct Tried {
-    pub tests: Vec<(Test, Result<Covered, Uncovered>)>,
+    pub tests: Vec<(Test, Result<Redundant, NotRedundant>)>,
     /// A move has just compared the log in this location with the serving log, in this epoch.
-    pub compared: Option<(Place, LeaderEpoch)>,
+    pub compared: Option<(LogLocation, LeaderEpoch)>,
     /// The engines that cannot quarantine a log.
-    pub without_remains: Vec<Place>,
+    pub without_quarantine: Vec<LogLocation>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -153,18 +153,18 @@ pub enum Wait {
     #[error("may have records that its leader lacks. It waits for its disk, unless that is given up")]
     MayBeAhead,
     #[error("fits on no other disk: each is offline, cordoned, or would be fuller than chronik.move.disk.percent")]
-    NoRoom,
+    NoSpace,
     #[error("keeps its stale copy in {0} until it is in sync")]
-    NotInSync(Place),
+    NotInSync(LogLocation),
     #[error("keeps its stale copy in {0} until the damage of the partition is repaired")]
-    Repair(Place),
+    Repair(LogLocation),
     #[error(
         "has a stale copy in {0} with records that the partition lacks, and that engine cannot quarantine it. To give them up, \
          start the node with --delete-log and the id of that log"
     )]
-    CannotSetAside(Place),
+    CannotSetAside(LogLocation),
     #[error("has a log in {0} that cannot be used: {1}")]
-    Failed(Place, String),
+    Failed(LogLocation, String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -185,21 +185,21 @@ pub enum Step {
     /// The promoted log stays.
     Confirm,
     /// Stop looking for the replica in this location.
-    Unlist(Place),
+    Unlist(LogLocation),
     Verify(Test),
-    Delete(Covered),
+    Delete(Redundant),
     /// Remove the redundant end of a move's copy.
-    Truncate(Covered),
+    Truncate(Redundant),
     /// Quarantine the stale copy.
-    SetAside(Place),
+    SetAside(LogLocation),
     /// Copy the serving log to this location, and hand over.
-    Copy(Place),
+    Copy(LogLocation),
     Wait(Wait),
 }
 
 impl Facts {
-    fn spares(&self) -> impl Iterator<Item = &Copy> {
-        self.copies.iter().filter(|copy| copy.kind == Kind::Spare)
+    fn stale_copies(&self) -> impl Iterator<Item = &Copy> {
+        self.copies.iter().filter(|copy| copy.kind == Kind::StaleCopy)
     }
 
     fn serving(&self) -> Option<&Copy> {
@@ -209,8 +209,9 @@ impl Facts {
     /// Then the copy roles decide, since a former log can have a higher number in its role than a newer log in that
     /// engine.
     fn is_in_other_engine(&self) -> bool {
-        let places = self.copies.iter().map(|copy| &copy.place).chain(self.unexamined.iter().map(|(place, _)| place));
-        places.chain(&self.gone).any(|place| place.disk().is_none())
+        let locations =
+            self.copies.iter().map(|copy| &copy.location).chain(self.unexamined.iter().map(|(location, _)| location));
+        locations.chain(&self.gone).any(|location| location.disk().is_none())
     }
 
     /// The offset below which records are known to be deleted.
@@ -223,8 +224,8 @@ impl Facts {
     pub(super) fn promotion(&self) -> Option<Step> {
         // A damaged log may open after it was salvaged.
         let damaged = || self.copies.iter().find(|copy| !copy.is_readable);
-        let copy = best(&self.copies).or_else(damaged).filter(|copy| copy.kind == Kind::Spare)?;
-        let disk = copy.place.disk().filter(|_| !self.is_in_other_engine())?;
+        let copy = best(&self.copies).or_else(damaged).filter(|copy| copy.kind == Kind::StaleCopy)?;
+        let disk = copy.location.disk().filter(|_| !self.is_in_other_engine())?;
         Some(Step::Promote(disk, self.start().min(copy.end)))
     }
 }
@@ -243,7 +244,7 @@ pub fn next_step(facts: &Facts, tried: &Tried) -> Step {
         (Some(lost), _) => after_loss(facts, tried, lost),
         (None, Some(moving)) => during_move(facts, tried, moving),
         (None, None) => {
-            let former = facts.spares().filter(|copy| !copy.is_listed);
+            let former = facts.stale_copies().filter(|copy| !copy.is_listed);
             let steps = Vec::from_iter(former.map(|copy| removal(facts, tried, copy, copy.start)));
             let is_ready = |step: &&Step| !matches!(step, Step::Wait(_));
             steps.iter().find(is_ready).or(steps.first()).cloned().unwrap_or(Step::Serve)
@@ -262,8 +263,8 @@ fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, targ
     if replica.is_only_copy && replica.is_registry {
         return Step::Wait(Wait::Registry);
     }
-    if let Some((place @ Place::Disk(_), why)) = &facts.unexamined {
-        return Step::Wait(Wait::Failed(place.clone(), why.clone()));
+    if let Some((location @ LogLocation::Disk(_), why)) = &facts.unexamined {
+        return Step::Wait(Wait::Failed(location.clone(), why.clone()));
     }
     if replica.is_only_copy {
         if let Some(step) = facts.promotion() {
@@ -278,18 +279,18 @@ fn after_loss(facts: &Facts, tried: &Tried, Lost { is_given_up, needs_disk, targ
     }
     let is_in_other_engine = facts.is_in_other_engine();
     let stays = |copy: &&Copy| copy.kind == Kind::Serving || copy.is_listed && is_in_other_engine;
-    let disks = Vec::from_iter(facts.copies.iter().filter(stays).filter_map(|copy| copy.place.disk()));
+    let disks = Vec::from_iter(facts.copies.iter().filter(stays).filter_map(|copy| copy.location.disk()));
     let needs_target = disks.is_empty() && needs_disk && facts.serving().is_none();
-    let mut on_disks = facts.spares().filter(|copy| copy.place.disk().is_some());
+    let mut on_disks = facts.stale_copies().filter(|copy| copy.location.disk().is_some());
     let in_the_way = match target {
         _ if !needs_target => None,
-        Some(target) => on_disks.find(|copy| copy.place == Place::Disk(target)),
+        Some(target) => on_disks.find(|copy| copy.location == LogLocation::Disk(target)),
         None => on_disks.next(),
     };
     match in_the_way {
-        None if needs_target && target.is_none() => Step::Wait(Wait::NoRoom),
+        None if needs_target && target.is_none() => Step::Wait(Wait::NoSpace),
         _ if !replica.is_only_copy && replica.is_counted_on => Step::Leave(replica.leader_epoch),
-        Some(copy) if replica.is_only_copy => Step::SetAside(copy.place.clone()),
+        Some(copy) if replica.is_only_copy => Step::SetAside(copy.location.clone()),
         Some(copy) => removal(facts, tried, copy, copy.start),
         None if disks.is_empty() && !is_in_other_engine => Step::Refill(Vec::from_iter(target)),
         None => Step::Refill(disks),
@@ -307,33 +308,37 @@ fn before_election(facts: &Facts, target: Option<Number>) -> Step {
         _ if !replica.are_all_given_up || facts.is_in_other_engine() => Step::Wait(Wait::NoLeader),
         // The partition continues with an empty log.
         _ => match target {
-            Some(disk) if facts.spares().any(|copy| copy.place == Place::Disk(disk)) => {
-                Step::SetAside(Place::Disk(disk))
+            Some(disk) if facts.stale_copies().any(|copy| copy.location == LogLocation::Disk(disk)) => {
+                Step::SetAside(LogLocation::Disk(disk))
             }
             Some(disk) => Step::Promote(disk, Offset::ZERO),
-            None => Step::Wait(Wait::NoRoom),
+            None => Step::Wait(Wait::NoSpace),
         },
     }
 }
 
 fn during_move(facts: &Facts, tried: &Tried, Moving { to, differs_from }: &Moving) -> Step {
-    let is_other = |place: &Place| Some(place) != to.as_ref();
-    if let Some(place) = facts.gone.iter().find(|place| is_other(place)) {
-        return Step::Unlist(place.clone());
+    let is_other = |location: &LogLocation| Some(location) != to.as_ref();
+    if let Some(location) = facts.gone.iter().find(|location| is_other(location)) {
+        return Step::Unlist(location.clone());
     }
-    if let Some((place, why)) = facts.unexamined.clone() {
-        return Step::Wait(Wait::Failed(place, why));
+    if let Some((location, why)) = facts.unexamined.clone() {
+        return Step::Wait(Wait::Failed(location, why));
     }
-    if let Some(copy) = facts.spares().find(|copy| copy.is_listed && is_other(&copy.place)) {
+    if let Some(copy) = facts.stale_copies().find(|copy| copy.is_listed && is_other(&copy.location)) {
         // No move has created that log.
-        let is_unrelated = facts.serving().is_some_and(|log| log.mark == Mark::None);
-        return if is_unrelated { Step::Unlist(copy.place.clone()) } else { removal(facts, tried, copy, copy.start) };
+        let is_unrelated = facts.serving().is_some_and(|log| log.role == CopyRole::None);
+        return if is_unrelated {
+            Step::Unlist(copy.location.clone())
+        } else {
+            removal(facts, tried, copy, copy.start)
+        };
     }
     let Some(to) = to else { return Step::Serve };
-    match (facts.spares().find(|copy| copy.place == *to), differs_from) {
+    match (facts.stale_copies().find(|copy| copy.location == *to), differs_from) {
         (Some(copy), _) if !copy.is_listed || !copy.is_readable => removal(facts, tried, copy, copy.start),
         (Some(copy), Some(from)) => match removal(facts, tried, copy, *from) {
-            Step::Delete(covered) => Step::Truncate(covered),
+            Step::Delete(redundant) => Step::Truncate(redundant),
             step => step,
         },
         _ => Step::Copy(to.clone()),
@@ -342,42 +347,47 @@ fn during_move(facts: &Facts, tried: &Tried, Moving { to, differs_from }: &Movin
 
 /// The next step towards the removal of a stale copy's records from this offset on.
 fn removal(facts: &Facts, tried: &Tried, copy: &Copy, from: Offset) -> Step {
-    let (replica, place) = (&facts.replica, copy.place.clone());
-    let has_own_cover = facts.works && (replica.is_in_sync || replica.is_kept);
+    let (replica, location) = (&facts.replica, copy.location.clone());
+    let has_local_redundancy = facts.works && (replica.is_in_sync || replica.is_soft_deleted);
     // Otherwise the stale copy stays until the serving log has its records, because the other replicas may still be
     // lost.
-    let is_in_the_way = facts.lost.is_some() || facts.full.contains(&place);
+    let is_in_the_way = facts.lost.is_some() || facts.full.contains(&location);
     let peer = match replica.leader {
-        _ if has_own_cover => None,
+        _ if has_local_redundancy => None,
         Leader::Other(leader) if is_in_the_way && !replica.is_awaited => Some(leader),
         _ if facts.works && copy.is_listed => None,
-        _ => return Step::Wait(Wait::NotInSync(place)),
+        _ => return Step::Wait(Wait::NotInSync(location)),
     };
     if facts.has_damage {
-        return Step::Wait(Wait::Repair(place));
+        return Step::Wait(Wait::Repair(location));
     }
-    if tried.compared == Some((place.clone(), replica.leader_epoch)) {
-        return Step::Delete(Covered::by_comparison(copy, replica.leader_epoch));
+    if tried.compared == Some((location.clone(), replica.leader_epoch)) {
+        return Step::Delete(Redundant::by_comparison(copy, replica.leader_epoch));
     }
-    let has_remains = !tried.without_remains.contains(&place);
-    let has_all = peer.is_some() || replica.is_in_sync && has_own_cover || replica.is_kept && replica.is_eligible;
+    let can_quarantine = !tried.without_quarantine.contains(&location);
+    let has_all =
+        peer.is_some() || replica.is_in_sync && has_local_redundancy || replica.is_soft_deleted && replica.is_eligible;
     // No other replica shows whether an only copy has lost its end.
-    let may_have_lost_end = replica.is_only_copy && (has_remains || !copy.is_listed);
-    let was_replaced = facts.serving().is_some_and(|log| log.mark.has_replaced(copy.mark));
+    let may_have_lost_end = replica.is_only_copy && (can_quarantine || !copy.is_listed);
+    let was_replaced = facts.serving().is_some_and(|log| log.role.has_replaced(copy.role));
     let basis = Basis {
         leader_epoch: replica.leader_epoch,
         lossy_epoch: replica.lossy_epoch,
         is_complete: has_all && !may_have_lost_end && !was_replaced,
         compacts: replica.compacts,
     };
-    let test = Test { place: place.clone(), from, peer, basis };
+    let test = Test { location: location.clone(), from, peer, basis };
     match tried.tests.iter().find(|(earlier, _)| *earlier == test).map(|(_, result)| result) {
-        Some(Ok(covered)) if covered.holds(copy, replica.leader_epoch) => Step::Delete(covered.clone()),
+        Some(Ok(redundant)) if redundant.holds(copy, replica.leader_epoch) => Step::Delete(redundant.clone()),
         None | Some(Ok(_)) => Step::Verify(test),
-        Some(Err(uncovered)) if uncovered.awaits_repair && !replica.is_kept => Step::Wait(Wait::Repair(place)),
+        Some(Err(not_redundant)) if not_redundant.awaits_repair && !replica.is_soft_deleted => {
+            Step::Wait(Wait::Repair(location))
+        }
         // An operator can discard a quarantined log, and so free space.
-        Some(Err(_)) if !has_own_cover && facts.lost.is_none() && peer.is_none() => Step::Wait(Wait::NotInSync(place)),
-        Some(Err(_)) if has_remains => Step::SetAside(place),
-        Some(Err(_)) => Step::Wait(Wait::CannotSetAside(place)),
+        Some(Err(_)) if !has_local_redundancy && facts.lost.is_none() && peer.is_none() => {
+            Step::Wait(Wait::NotInSync(location))
+        }
+        Some(Err(_)) if can_quarantine => Step::SetAside(location),
+        Some(Err(_)) => Step::Wait(Wait::CannotSetAside(location)),
     }
 }

@@ -1,7 +1,7 @@
 //! What nodes tell each other about their copies before an operator accepts a loss. Offsets and epochs are numbers, as in the JSON.
 
 use super::choice::{Facts, Step};
-use super::{Copy, Kind, Place};
+use super::{Copy, Kind, LogLocation};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::metadata::controller::forecast::Order;
 use crate::metadata::log_comparison::LogEnd;
@@ -16,7 +16,7 @@ impl Order {
     /// The partitions that can lose records, as far as the metadata shows. It does not show which replicas are on a disk.
     fn concerns(&self, image: &Image) -> Vec<LogId> {
         let mut logs = Vec::new();
-        for topic in image.topics().chain(image.kept_topics()) {
+        for topic in image.topics().chain(image.soft_deleted_topics()) {
             let concerned = (0..).zip(&topic.partitions).filter(|(index, it)| self.is_for(image, topic, *index, it));
             logs.extend(concerned.map(|(partition, _)| LogId { topic: topic.id, partition }));
         }
@@ -75,7 +75,8 @@ impl Extent {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Examined {
     /// The path of its disk or folder, or the name of its engine.
-    pub place: String,
+    #[serde(rename = "place")]
+    pub location: String,
     pub kind: Kind,
     /// `None` if it cannot be opened, or is not a log of this replica.
     pub extent: Option<Extent>,
@@ -91,9 +92,9 @@ pub struct Examined {
 }
 
 impl Examined {
-    pub fn new(place: String, kind: Kind, extent: Option<Extent>) -> Self {
+    pub fn new(location: String, kind: Kind, extent: Option<Extent>) -> Self {
         Self {
-            place,
+            location,
             kind,
             extent,
             damaged: Vec::new(),
@@ -108,7 +109,8 @@ impl Examined {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unexamined {
     /// `None` for the whole node.
-    pub place: Option<String>,
+    #[serde(rename = "place")]
+    pub location: Option<String>,
     pub why: String,
     /// The serving log was there when the disk failed, and the node has run since.
     pub had: Option<Extent>,
@@ -136,18 +138,22 @@ pub struct Holding {
 
 impl Holding {
     /// `name` returns the name of a location for operators.
-    pub fn of(facts: &Facts, name: impl Fn(&Place) -> String) -> Self {
+    pub fn of(facts: &Facts, name: impl Fn(&LogLocation) -> String) -> Self {
         let mut holding = Self { lossy_epoch: facts.replica.lossy_epoch.map(|epoch| epoch.0), ..Self::default() };
         let promotion = facts.promotion();
         for copy in &facts.copies {
             holding.copies.push(Examined {
-                is_promotable: matches!(promotion, Some(Step::Promote(disk, _)) if copy.place == Place::Disk(disk)),
-                is_servable_copy: copy.kind == Kind::Spare && copy.is_listed && copy.may_serve(),
-                ..Examined::new(name(&copy.place), copy.kind, Extent::of(copy))
+                is_promotable: matches!(promotion, Some(Step::Promote(disk, _)) if copy.location == LogLocation::Disk(disk)),
+                is_servable_copy: copy.kind == Kind::StaleCopy && copy.is_listed && copy.may_serve(),
+                ..Examined::new(name(&copy.location), copy.kind, Extent::of(copy))
             });
         }
-        if let Some((place, why)) = &facts.unexamined {
-            holding.unexamined.push(Unexamined { place: Some(name(place)), why: why.clone(), ..Unexamined::default() });
+        if let Some((location, why)) = &facts.unexamined {
+            holding.unexamined.push(Unexamined {
+                location: Some(name(location)),
+                why: why.clone(),
+                ..Unexamined::default()
+            });
         }
         holding
     }
@@ -158,7 +164,7 @@ impl Holding {
     }
 
     pub fn is_unknown(&self) -> bool {
-        self.unexamined.iter().any(|it| it.place.is_none())
+        self.unexamined.iter().any(|it| it.location.is_none())
     }
 
     pub fn serving(&self) -> Option<&Examined> {
@@ -183,7 +189,7 @@ impl<'a> Inventory<'a> {
     /// The partitions that the order concerns. All nodes count as not examined, for this reason.
     pub fn without_nodes(image: &'a Image, order: &'a Order, why: &str) -> Self {
         let holdings = |log: LogId| {
-            let state = image.existing_or_kept(log.topic)?.partition(log.partition)?;
+            let state = image.existing_or_soft_deleted(log.topic)?.partition(log.partition)?;
             Some((log, state.replicas.iter().map(|node| (*node, Holding::unknown(why))).collect()))
         };
         let partitions = order.concerns(image).into_iter().filter_map(holdings).collect();

@@ -3,7 +3,7 @@
 //! Measurements show a lack of space or of inodes in advance. Any other cause, such as a quota or a permission, shows
 //! when a log cannot be created.
 
-use crate::room::Room;
+use crate::free_space::FreeSpace;
 use crate::time::Monotonic;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const LASTING_FAILURES: u32 = 3;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Lack {
     #[error("it is full")]
-    Room,
+    Space,
     #[error("its file system has too few free inodes")]
     Inodes,
     #[error("a log could not be created there: {0}")]
@@ -49,7 +49,11 @@ impl Fitness {
     /// `device` has the total and the free bytes, of which the engine does not use `reserved_bytes`.
     pub fn measured(&mut self, device: Option<(u64, u64)>, reserved_bytes: u64, free_inodes: Option<u64>) {
         self.lacks_bytes = device.is_some_and(|(total, free)| {
-            if self.lacks_bytes { !Room::new(reserved_bytes).has_margin((total, free)) } else { free < reserved_bytes }
+            if self.lacks_bytes {
+                !FreeSpace::new(reserved_bytes).has_margin((total, free))
+            } else {
+                free < reserved_bytes
+            }
         });
         let needed = if self.lacks_inodes { 2 * INODES_MIN } else { INODES_MIN };
         self.lacks_inodes = free_inodes.is_some_and(|free| free < needed);
@@ -57,8 +61,8 @@ impl Fitness {
     }
 
     /// A test write has ended.
-    pub fn tested(&mut self, has_found_room: bool) {
-        self.is_test_refused = !has_found_room;
+    pub fn tested(&mut self, has_found_space: bool) {
+        self.is_test_refused = !has_found_space;
     }
 
     /// A new log was placed on the disk.
@@ -89,7 +93,7 @@ impl Fitness {
         if self.lacks_inodes {
             Some(Lack::Inodes)
         } else if self.lacks_bytes || self.is_test_refused {
-            Some(Lack::Room)
+            Some(Lack::Space)
         } else {
             self.failure.as_ref().map(|failure| Lack::Creation(failure.why.clone()))
         }
@@ -114,8 +118,8 @@ mod tests {
         let mut disk = Fitness::default();
         for (free_bytes, free_inodes, expected) in [
             (100, None, None),
-            (99, None, Some(Lack::Room)),
-            (119, None, Some(Lack::Room)),
+            (99, None, Some(Lack::Space)),
+            (119, None, Some(Lack::Space)),
             (120, Some(128), None),
             (500, Some(127), Some(Lack::Inodes)),
             (500, Some(255), Some(Lack::Inodes)),
@@ -125,7 +129,7 @@ mod tests {
             assert_eq!(disk.lasting_lack(), expected, "{free_bytes} bytes, {free_inodes:?} inodes");
         }
         disk.tested(false);
-        assert_eq!(disk.lack(), Some(Lack::Room), "a quota does not show in the free bytes");
+        assert_eq!(disk.lack(), Some(Lack::Space), "a quota does not show in the free bytes");
     }
 
     #[test]

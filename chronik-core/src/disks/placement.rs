@@ -34,7 +34,7 @@ impl Space {
     }
 
     /// How many more bytes keep the disk within this percentage. `None` if it is above that already.
-    fn room(&self, percent: u64) -> Option<u64> {
+    fn usable_space(&self, percent: u64) -> Option<u64> {
         if self.total_bytes == 0 {
             return Some(u64::MAX);
         }
@@ -48,10 +48,11 @@ fn saturated(number: u128) -> u64 {
 
 /// The disk for a replica of this size. It fills none beyond `percent`.
 pub fn place(disks: &[Space], bytes: u64, percent: u64) -> Option<Number> {
-    let fitting = || disks.iter().filter(|disk| disk.room(percent).is_some_and(|room| bytes <= room));
+    let fitting =
+        || disks.iter().filter(|disk| disk.usable_space(percent).is_some_and(|usable_space| bytes <= usable_space));
     let emptiest = fitting().map(Space::fill).min()?;
     let equal = fitting().filter(|disk| disk.fill() <= emptiest + EQUAL_WITHIN);
-    equal.min_by_key(|disk| (disk.of_topic, disk.replicas, Reverse(disk.room(100)))).map(|disk| disk.number)
+    equal.min_by_key(|disk| (disk.of_topic, disk.replicas, Reverse(disk.usable_space(100)))).map(|disk| disk.number)
 }
 
 /// Two disks that differ too much.
@@ -86,7 +87,7 @@ pub fn imbalances(sources: &[Space], targets: &[Space], percent: u64) -> Vec<Imb
         let (from_total, to_total) = (u128::from(from.total_bytes), u128::from(to.total_bytes));
         let equalizing = saturated(from_total * to_total / (from_total + to_total) * u128::from(gap) / 1000);
         // Twice as much would only reverse the difference.
-        let bytes_max = equalizing.saturating_add(equalizing / 2).min(to.room(percent)?);
+        let bytes_max = equalizing.saturating_add(equalizing / 2).min(to.usable_space(percent)?);
         let bytes_min = (from.total_bytes / SMALL_ONE_IN).max(1);
         Some(Imbalance { from: from.number, to: to.number, bytes_min, bytes_max })
     };

@@ -98,7 +98,7 @@ fn spaces(used: &[u64]) -> Vec<Space> {
 }
 
 #[test]
-fn new_replicas_are_spread_over_the_disks_with_room() {
+fn new_replicas_are_spread_over_the_disks_with_space() {
     let mut disks = spaces(&[300, 220, 700, 250]);
     disks[1].replicas = 40;
     for _ in 0..9 {
@@ -113,7 +113,7 @@ fn new_replicas_are_spread_over_the_disks_with_room() {
 }
 
 #[test]
-fn a_copy_needs_room_below_the_limit() {
+fn a_copy_needs_space_below_the_limit() {
     let disks = spaces(&[800, 700]);
     assert_eq!([150, 151].map(|bytes| place(&disks, bytes, 85)), [Some(1), None]);
     assert_eq!(place(&[Space::default()], u64::MAX, 85), Some(0), "a file system without a size");

@@ -58,7 +58,7 @@ impl<K> PartitionDriver<K> {
         self.grant_credit(now) || busy
     }
 
-    /// Tells the former leader that the stream has ended. It may not learn that from the metadata ([`crate::vitals::release`]).
+    /// Tells the former leader that the stream has ended. It may not learn that from the metadata ([`crate::outlier::release`]).
     /// Earlier releases ignore a report with another epoch.
     pub(super) fn leave_leader(&mut self, next: &RoleChange) {
         let Role::Follower(_, Some(to)) = self.role else { return };
@@ -109,7 +109,7 @@ impl<K> PartitionDriver<K> {
                 }
                 why => {
                     if why == Refused::Full {
-                        self.outward.push(HostEffect::NoRoom);
+                        self.outward.push(HostEffect::NoSpace);
                     }
                     let end = self.log.state().end;
                     if let Role::Follower(follower, _) = &mut self.role {

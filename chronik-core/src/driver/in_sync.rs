@@ -13,12 +13,12 @@ impl<K> PartitionDriver<K> {
     pub fn next_in_sync_request(
         &mut self,
         now: Now,
-        hindered: &BTreeSet<NodeId>,
+        blocked: &BTreeSet<NodeId>,
         may_join: impl Fn(NodeId) -> bool,
     ) -> Option<InSyncRequest> {
         let Role::Leader(leader) = &mut self.role else { return None };
-        let wanted = leader.wanted_in_sync(now.monotonic, hindered, may_join)?;
-        let request = leader.ask(wanted, hindered);
+        let wanted = leader.wanted_in_sync(now.monotonic, blocked, may_join)?;
+        let request = leader.ask(wanted, blocked);
         // Followers in the requested set are no longer throttled.
         self.run(now);
         Some(request)

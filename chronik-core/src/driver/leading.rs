@@ -11,7 +11,7 @@
 
 use super::budget::Urgency;
 use super::files::{Next, Sending};
-use super::{AppendError, Completion, Found, HostEffect, PartitionDriver, Placed, Role};
+use super::{AppendError, AppendInfo, Completion, Found, HostEffect, PartitionDriver, Role};
 use crate::batch::{self, Batch, CheckedBatch};
 use crate::compaction::gaps::begin_at;
 use crate::ids::{LeaderEpoch, NodeId, Offset};
@@ -46,7 +46,13 @@ pub(super) struct Reading {
 impl<K> PartitionDriver<K> {
     /// Appends a batch to the log, unless it is a duplicate. If given, `key` is acknowledged when the condition of
     /// `acks` is met.
-    pub fn append(&mut self, batch: CheckedBatch, acks: Acks, key: Option<K>, now: Now) -> Result<Placed, AppendError> {
+    pub fn append(
+        &mut self,
+        batch: CheckedBatch,
+        acks: Acks,
+        key: Option<K>,
+        now: Now,
+    ) -> Result<AppendInfo, AppendError> {
         self.append_verified(batch, acks, None, key, now)
     }
 
@@ -58,20 +64,25 @@ impl<K> PartitionDriver<K> {
         verified: Option<VerificationToken>,
         key: Option<K>,
         now: Now,
-    ) -> Result<Placed, AppendError> {
+    ) -> Result<AppendInfo, AppendError> {
         let leader = self.working_leader()?;
         // The node was elected again during the verification. The producer retries this error, but not that of a void token.
         if verified.is_some_and(|token| token.leader_epoch != Some(leader.epoch())) {
             return Err(AppendError::NotLeader);
         }
         let admitted = leader.admit(batch, acks, verified)?;
-        self.place(admitted, acks, key, now)
+        self.append_admitted(admitted, acks, key, now)
     }
 
     /// Ends a producer's transaction. `key` is acknowledged when the marker is committed.
-    pub fn append_marker(&mut self, request: &MarkerRequest, key: Option<K>, now: Now) -> Result<Placed, AppendError> {
+    pub fn append_marker(
+        &mut self,
+        request: &MarkerRequest,
+        key: Option<K>,
+        now: Now,
+    ) -> Result<AppendInfo, AppendError> {
         let admitted = self.working_leader()?.admit_marker(request, now.wall)?;
-        self.place(admitted, Acks::All, key, now)
+        self.append_admitted(admitted, Acks::All, key, now)
     }
 
     /// Appends batches of a mirror's source until one is refused, and returns how many were appended. If that is all of them,
@@ -99,7 +110,7 @@ impl<K> PartitionDriver<K> {
     ) -> Result<usize, AppendError> {
         let mut ended = 0;
         while let Some(admitted) = self.working_leader()?.admit_end_after_restore(restored, outcomes, now.wall) {
-            self.place(admitted, Acks::None, None, now)?;
+            self.append_admitted(admitted, Acks::None, None, now)?;
             ended += 1;
         }
         Ok(ended)
@@ -126,26 +137,32 @@ impl<K> PartitionDriver<K> {
         }
     }
 
-    fn place(&mut self, admitted: Admitted, acks: Acks, key: Option<K>, now: Now) -> Result<Placed, AppendError> {
-        let placed = self.order(admitted, now)?;
+    fn append_admitted(
+        &mut self,
+        admitted: Admitted,
+        acks: Acks,
+        key: Option<K>,
+        now: Now,
+    ) -> Result<AppendInfo, AppendError> {
+        let info = self.order(admitted, now)?;
         if let (Some(key), Role::Leader(leader)) = (key, &mut self.role) {
-            leader.await_acks(acks, placed.next_offset, key);
+            leader.await_acks(acks, info.next_offset, key);
         }
         self.run(now);
-        Ok(placed)
+        Ok(info)
     }
 
     /// Passes a new batch to the log. The caller must then carry out the leader's effects.
     #[inline]
-    fn order(&mut self, admitted: Admitted, now: Now) -> Result<Placed, AppendError> {
+    fn order(&mut self, admitted: Admitted, now: Now) -> Result<AppendInfo, AppendError> {
         let Role::Leader(leader) = &mut self.role else { return Err(AppendError::NotLeader) };
-        let placed = match admitted {
+        let info = match admitted {
             Admitted::Duplicate(earlier) => {
                 let (base_offset, next_offset) = (earlier.base_offset, earlier.last_offset + 1);
-                Placed { base_offset, next_offset, found: Found::Duplicate }
+                AppendInfo { base_offset, next_offset, found: Found::Duplicate }
             }
             Admitted::Forgotten { before } => {
-                Placed { base_offset: Offset(-1), next_offset: before, found: Found::Forgotten }
+                AppendInfo { base_offset: Offset(-1), next_offset: before, found: Found::Forgotten }
             }
             Admitted::Append(stamped) => {
                 debug_assert!(!self.failed, "a batch is appended to a failed log at {}", leader.log_end());
@@ -170,10 +187,10 @@ impl<K> PartitionDriver<K> {
                 if let Started::Now(outcome) = started {
                     self.handle_completion(Completion::Written(self.cuts, outcome), now);
                 }
-                Placed { base_offset, next_offset, found: Found::New }
+                AppendInfo { base_offset, next_offset, found: Found::New }
             }
         };
-        Ok(placed)
+        Ok(info)
     }
 
     /// See [`crate::partition::leader::Leader::await_local_sync`]. A follower drops `key`.

@@ -90,7 +90,7 @@ pub enum HostEffect<K> {
         upto: Offset,
     },
     /// The follower's log has refused records because there is no free space.
-    NoRoom,
+    NoSpace,
     /// The log has failed. Reported once.
     Failed {
         cause: WalError,
@@ -151,7 +151,7 @@ pub enum Found {
 
 /// The offsets of an appended or already present batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Placed {
+pub struct AppendInfo {
     /// −1 if the offset is no longer known.
     pub base_offset: Offset,
     /// The batch is committed when the high watermark reaches this offset. If its offset is no longer known, this is an
@@ -481,7 +481,7 @@ impl<K> PartitionDriver<K> {
 
     /// Handles a message from another replica's node.
     pub fn received(&mut self, from: NodeId, message: Message, now: Now) {
-        self.note_end_of_stream(from, &message);
+        self.record_end_of_stream(from, &message);
         self.succeed_if_due(now);
         match (&mut self.role, message) {
             (Role::Leader(leader), Message::Attach(attach)) => {

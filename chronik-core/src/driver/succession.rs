@@ -46,7 +46,7 @@ impl<K> PartitionDriver<K> {
     }
 
     /// Records a message which shows that this follower's leader is in a later epoch.
-    pub(super) fn note_end_of_stream(&mut self, from: NodeId, message: &Message) {
+    pub(super) fn record_end_of_stream(&mut self, from: NodeId, message: &Message) {
         let Role::Follower(follower, Some(leader)) = &self.role else { return };
         let epoch = match message {
             Message::Attach(attach) => attach.epoch,

@@ -1,7 +1,7 @@
 //! The committed offsets of a group, by topic and partition.
 
-use super::kept_offsets::kept_name;
 use super::records::CommittedOffset;
+use super::soft_deleted_offsets::soft_deleted_name;
 use crate::ids::TopicId;
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -31,7 +31,7 @@ impl Offsets {
     pub fn get_of(&self, topic: &str, id: TopicId, partition: i32) -> Option<&CommittedOffset> {
         self.get(topic, partition)
             .filter(|committed| committed.topic == TopicId::NONE || id == TopicId::NONE || committed.topic == id)
-            .or_else(|| self.get(&kept_name(id), partition))
+            .or_else(|| self.get(&soft_deleted_name(id), partition))
     }
 
     /// Sets an offset and returns the previous one.

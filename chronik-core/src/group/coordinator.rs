@@ -227,14 +227,14 @@ impl<K> Coordinator<K> {
     }
 
     fn own_group(&self, id: &str) -> Option<&Group<K>> {
-        self.groups.get(id).map(|group| &**group).filter(|group| !group.is_only_kept())
+        self.groups.get(id).map(|group| &**group).filter(|group| !group.has_only_soft_deleted_offsets())
     }
 
     pub fn groups(&self) -> impl Iterator<Item = (&str, &Group<K>)> {
         let own = self.groups.iter().map(|(id, group)| (id.as_str(), &**group));
         let pending = BTreeSet::from_iter(self.pending.keys().map(|key| key.group.as_str()));
         let blank = pending.into_iter().filter(|id| self.own_group(id).is_none()).map(|id| (id, &*self.blank));
-        own.filter(|(_, group)| !group.is_only_kept()).chain(blank)
+        own.filter(|(_, group)| !group.has_only_soft_deleted_offsets()).chain(blank)
     }
 
     /// The number of groups, including those that only have offsets of deleted topics.

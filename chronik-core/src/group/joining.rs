@@ -94,7 +94,7 @@ impl<K> Coordinator<K> {
             if !group.share.is_deleted() || !group.streams.members().is_empty() {
                 return this.refuse_join(key, join.member_id, GroupError::InconsistentProtocol);
             }
-            this.forget_roster(id, group);
+            this.forget_group_members(id, group);
             let replaced = join.instance_id.as_ref().filter(|_| join.member_id.is_empty());
             let replaced = replaced.and_then(|instance| group.members.instance(instance)).map(str::to_owned);
             if replaced.is_none() && !this.has_room(group, &join.member_id) {

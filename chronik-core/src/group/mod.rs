@@ -3,7 +3,7 @@
 //! - [`coordinator`]: the state machine of one `__consumer_offsets` partition.
 //! - [`joining`], [`membership`]: members of classic groups. [`offsets`]: committed offsets of all groups.
 //! - [`consumer`]: groups of the new protocol (KIP-848). [`share`]: share groups (KIP-932). [`streams`]: streams groups (KIP-1071).
-//!   [`roster`]: what these three have in common.
+//!   [`group_members`]: what these three have in common.
 //! - [`limits`]: how much a member can make the coordinator keep.
 //! - [`transactions`]: offsets that are committed in transactions.
 //! - [`writes`]: writes changes to the log, and continues when they are committed.
@@ -18,15 +18,15 @@
 pub mod committed;
 pub mod consumer;
 pub mod coordinator;
+pub mod group_members;
 pub mod joining;
-pub mod kept_offsets;
 pub mod limits;
 pub mod members;
 pub mod membership;
 pub mod offsets;
 pub mod records;
-pub mod roster;
 pub mod share;
+pub mod soft_deleted_offsets;
 pub mod state;
 pub mod streams;
 pub mod subscription;

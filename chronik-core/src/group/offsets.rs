@@ -1,11 +1,11 @@
 //! Commits, deletes and expires offsets, and deletes groups.
 
 use super::coordinator::{Coordinator, GroupError, Reply};
-use super::kept_offsets::kept_id;
+use super::group_members::records::Current;
+use super::group_members::{GroupMembers, Protocol};
 use super::membership::{check_member, touch};
 use super::records::{Change, CommittedOffset};
-use super::roster::records::Current;
-use super::roster::{Protocol, Roster};
+use super::soft_deleted_offsets::soft_deleted_id;
 use super::state::{Group, State, Subscription};
 use super::writes::OnCommit;
 use crate::coordinator::WriteTransaction;
@@ -137,7 +137,7 @@ impl<K> Coordinator<K> {
     /// Checks the member epoch of an OffsetFetch request. Clients that name no member can read all offsets.
     pub fn check_fetch(&self, id: &str, member: Option<&str>, epoch: i32) -> Result<(), GroupError> {
         let Some(group) = self.groups.get(id) else { return Ok(()) };
-        match group.roster_type() {
+        match group.group_type() {
             None | Some(GroupType::Share) => Ok(()),
             Some(GroupType::Consumer) => check_reader(&group.consumers, member, epoch),
             Some(GroupType::Streams) => check_reader(&group.streams, member, epoch),
@@ -219,8 +219,8 @@ impl<K> Coordinator<K> {
         let offset = |(topic, partition)| Change::Offset { group: id.to_owned(), topic, partition, committed: None };
         let mut changes: Vec<Change> = self.known_offsets(id).into_iter().map(offset).collect();
         changes.push(Change::Generation { group: id.to_owned(), stored: None });
-        let roster = self.groups.get(id).into_iter().flat_map(|group| group.roster_records());
-        changes.extend(roster.map(|change| Change::Roster { group: id.to_owned(), change: change.deletion() }));
+        let records = self.groups.get(id).into_iter().flat_map(|group| group.member_records());
+        changes.extend(records.map(|change| Change::GroupMembers { group: id.to_owned(), change: change.deletion() }));
         self.write_in_parts(id, changes, on_commit);
     }
 
@@ -277,7 +277,7 @@ impl<K> Coordinator<K> {
     }
 }
 
-fn check_reader<P: Protocol>(group: &Roster<P>, member: Option<&str>, epoch: i32) -> Result<(), GroupError> {
+fn check_reader<P: Protocol>(group: &GroupMembers<P>, member: Option<&str>, epoch: i32) -> Result<(), GroupError> {
     let Some(member) = member else {
         return if epoch < 0 { Ok(()) } else { Err(GroupError::UnknownMember) };
     };
@@ -296,7 +296,7 @@ fn wrong_epoch<P: Protocol>(member: &P::Member) -> GroupError {
 /// partitions that the member had then (KIP-1251). Otherwise clients would fail during each rebalance. `held_since`
 /// returns the epoch in which it got a partition.
 fn check_member_epoch<P: Protocol>(
-    group: &Roster<P>,
+    group: &GroupMembers<P>,
     commit: &Commit,
     held_since: impl Fn(&Current<P::Unit>, &OffsetToCommit) -> Option<i32>,
 ) -> Result<(), GroupError> {
@@ -318,7 +318,7 @@ fn check_member_epoch<P: Protocol>(
 /// instead.
 fn expired_offsets<K>(group: &Group<K>, horizon: Timestamp, now: Timestamp) -> Vec<(String, i32)> {
     let subscribed = match (group.state, &group.protocol_type) {
-        _ if group.roster_type().is_some() => match group.subscription() {
+        _ if group.group_type().is_some() => match group.subscription() {
             Subscription::Topics(topics) => topics,
             Subscription::Unknown | Subscription::NotConsumers => return Vec::new(),
         },
@@ -337,7 +337,8 @@ fn expired_offsets<K>(group: &Group<K>, horizon: Timestamp, now: Timestamp) -> V
         Some(expires) => expires <= now,
         None => committed.committed.max(empty_since) <= horizon,
     };
-    let topics = group.offsets.topics().filter(|(topic, _)| !subscribed.contains(*topic) && kept_id(topic).is_none());
+    let topics =
+        group.offsets.topics().filter(|(topic, _)| !subscribed.contains(*topic) && soft_deleted_id(topic).is_none());
     let old = topics.flat_map(|(topic, partitions)| {
         let old = partitions.iter().filter(|(_, committed)| is_old(committed));
         old.map(|(partition, _)| (topic.to_owned(), *partition))

@@ -5,10 +5,10 @@
 //! | 1: group, topic, partition | offset, leader epoch, metadata, commit timestamp, topic id (tag 0) | 4; 1 with an expiry | 0 to 4 |
 //! | 2: group | protocol type, generation, protocol, leader, state timestamp, members | 3 | 0 to 4 |
 //!
-//! [`super::roster::records`] has those of the other types of groups.
+//! [`super::group_members::records`] has those of the other types of groups.
 //! [`crate::record_fields`] describes the encoding of the fields.
 
-use super::roster::records::{self as roster, AnyChange};
+use super::group_members::records::{self as group_members, AnyChange};
 use crate::coordinator::journal;
 use crate::coordinator::{NotARecord, RawRecord};
 use crate::ids::TopicId;
@@ -34,7 +34,7 @@ pub enum Change {
     /// `None` deletes the group.
     Generation { group: String, stored: Option<Box<StoredGroup>> },
     /// A record of a consumer group of the new protocol, a share group or a streams group.
-    Roster { group: String, change: AnyChange },
+    GroupMembers { group: String, change: AnyChange },
 }
 
 /// Identifies a record. The records of each group follow each other.
@@ -50,7 +50,7 @@ pub enum Entry {
     Generation,
     /// Topic and partition.
     Offset(String, i32),
-    Roster((GroupType, roster::Key)),
+    GroupMembers((GroupType, group_members::Key)),
 }
 
 /// A committed offset.
@@ -108,7 +108,9 @@ structure!(StoredGroup { protocol_type, generation, protocol, leader, state_sinc
 impl Change {
     pub fn group(&self) -> &str {
         match self {
-            Change::Offset { group, .. } | Change::Generation { group, .. } | Change::Roster { group, .. } => group,
+            Change::Offset { group, .. } | Change::Generation { group, .. } | Change::GroupMembers { group, .. } => {
+                group
+            }
         }
     }
 
@@ -125,7 +127,9 @@ impl Change {
                 group: Field::take(&mut key)?,
                 stored: value.map(StoredGroup::decode).transpose()?.map(Box::new),
             }),
-            kind => AnyChange::decode(kind, &mut key, value).map(|(group, change)| Change::Roster { group, change }),
+            kind => {
+                AnyChange::decode(kind, &mut key, value).map(|(group, change)| Change::GroupMembers { group, change })
+            }
         }
     }
 }
@@ -137,7 +141,7 @@ impl journal::Change for Change {
         let entry = match self {
             Change::Offset { topic, partition, .. } => Entry::Offset(topic.clone(), *partition),
             Change::Generation { .. } => Entry::Generation,
-            Change::Roster { change, .. } => Entry::Roster(change.key()),
+            Change::GroupMembers { change, .. } => Entry::GroupMembers(change.key()),
         };
         Key { group: self.group().to_owned(), entry }
     }
@@ -146,7 +150,7 @@ impl journal::Change for Change {
         match self {
             Change::Offset { committed, .. } => committed.is_none(),
             Change::Generation { stored, .. } => stored.is_none(),
-            Change::Roster { change, .. } => change.is_deletion(),
+            Change::GroupMembers { change, .. } => change.is_deletion(),
         }
     }
 
@@ -160,7 +164,7 @@ impl journal::Change for Change {
             Change::Generation { group, stored } => {
                 group.len() + stored.as_ref().map_or(0, |stored| stored.members.iter().map(StoredMember::weight).sum())
             }
-            Change::Roster { group, change } => group.len() + change.weight(),
+            Change::GroupMembers { group, change } => group.len() + change.weight(),
         };
         (FIXED_BYTES + variable) as u64
     }
@@ -179,7 +183,7 @@ impl journal::Change for Change {
                 let stored = stored.as_ref().map(|stored| value(GROUP_VALUE, FLEXIBLE, &**stored));
                 (key(GROUP_KEY, |out| group.put(out)), stored)
             }
-            Change::Roster { group, change } => change.encode(group),
+            Change::GroupMembers { group, change } => change.encode(group),
         }
     }
 

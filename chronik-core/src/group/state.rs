@@ -11,9 +11,9 @@
 
 use super::committed::Offsets;
 use super::consumer::state::ConsumerGroup;
+use super::group_members::records::AnyChange;
 use super::members::{Member, Members, Protocol};
 use super::records::{StoredGroup, StoredMember};
-use super::roster::records::AnyChange;
 use super::share::ShareGroup;
 use super::streams::StreamsGroup;
 use super::subscription;
@@ -133,7 +133,7 @@ impl<K> Group<K> {
 
     /// When the last member left. `None` if the group has members, never had any, or the time was not stored.
     pub(super) fn empty_since(&self) -> Option<Timestamp> {
-        let since = match self.roster_type() {
+        let since = match self.group_type() {
             Some(GroupType::Consumer) => Timestamp(self.consumers.target_epoch().calculated),
             Some(GroupType::Share) => Timestamp(self.share.target_epoch().calculated),
             Some(GroupType::Streams) => Timestamp(self.streams.target_epoch().calculated),
@@ -145,13 +145,13 @@ impl<K> Group<K> {
 
     /// The members of all protocols.
     pub fn member_ids(&self) -> impl Iterator<Item = &str> {
-        let rosters = self.consumers.members().keys().chain(self.share.members().keys());
-        let rosters = rosters.chain(self.streams.members().keys()).map(String::as_str);
-        self.members.iter().map(|(id, _)| id).chain(rosters)
+        let ids = self.consumers.members().keys().chain(self.share.members().keys());
+        let ids = ids.chain(self.streams.members().keys()).map(String::as_str);
+        self.members.iter().map(|(id, _)| id).chain(ids)
     }
 
     /// The type of the group; `None` for a classic one.
-    pub fn roster_type(&self) -> Option<GroupType> {
+    pub fn group_type(&self) -> Option<GroupType> {
         if !self.consumers.is_deleted() {
             Some(GroupType::Consumer)
         } else if !self.share.is_deleted() {
@@ -162,7 +162,7 @@ impl<K> Group<K> {
     }
 
     /// The records of the group members, in the order of their keys.
-    pub fn roster_records(&self) -> impl Iterator<Item = AnyChange> {
+    pub fn member_records(&self) -> impl Iterator<Item = AnyChange> {
         let consumers = self.consumers.records().map(AnyChange::Consumer);
         consumers
             .chain(self.share.records().map(AnyChange::Share))
@@ -181,7 +181,7 @@ impl<K> Group<K> {
 
     /// Kafka's name for the group's state.
     pub fn state_name(&self) -> &'static str {
-        match self.roster_type() {
+        match self.group_type() {
             None => self.state.name(),
             Some(GroupType::Consumer) => self.consumers.state_name(),
             // The members of a share group do not depend on each other.
@@ -194,7 +194,7 @@ impl<K> Group<K> {
 
     /// Whether the log has no live records of the group.
     pub fn has_no_records(&self) -> bool {
-        self.offsets.is_empty() && self.stored.is_none() && self.roster_type().is_none()
+        self.offsets.is_empty() && self.stored.is_none() && self.group_type().is_none()
     }
 
     pub fn is_leader(&self, member: &str) -> bool {

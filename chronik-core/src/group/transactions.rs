@@ -67,7 +67,7 @@ impl PendingOffsets {
     }
 
     /// Changes without a transaction have taken effect. The deletion of an offset deletes all earlier commits, too.
-    pub fn note_changes(&mut self, changed: &[(Key, bool)]) {
+    pub fn record_changes(&mut self, changed: &[(Key, bool)]) {
         for (key, is_deletion) in changed {
             if !*is_deletion {
                 self.outdate(key, Offset(i64::MAX));
@@ -110,7 +110,7 @@ impl<K> Coordinator<K> {
         let keys = self.pending.of_group(group).cloned().chain(in_flight.map(|change| change.key()));
         keys.filter_map(|key| match key.entry {
             Entry::Offset(topic, partition) => Some((topic, partition)),
-            Entry::Generation | Entry::Roster(_) => None,
+            Entry::Generation | Entry::GroupMembers(_) => None,
         })
         .collect()
     }

@@ -5,8 +5,8 @@
 
 use super::committed::Offsets;
 use super::coordinator::{Coordinator, Effect, GroupError, Reply};
+use super::group_members::records::AnyChange;
 use super::records::{Change, CommittedOffset, Entry, Key, StoredGroup};
-use super::roster::records::AnyChange;
 use super::state::Group;
 use crate::coordinator::journal::{Change as _, Completed};
 use crate::coordinator::snapshot::LiveRecords;
@@ -56,22 +56,23 @@ impl<K> LiveRecords<Change> for Groups<K> {
             let after = key.filter(|key| key.group == *id).map(|key| &key.entry);
             let stored = group.stored.clone().filter(|_| after.is_none());
             let stored = stored.map(|stored| Change::Generation { group: id.clone(), stored: Some(Box::new(stored)) });
-            let (from, roster_after) = match after {
+            let (from, members_after) = match after {
                 Some(Entry::Offset(topic, partition)) => (Some((topic.as_str(), *partition)), None),
-                Some(Entry::Roster(key)) => (None, Some(key)),
+                Some(Entry::GroupMembers(key)) => (None, Some(key)),
                 Some(Entry::Generation) | None => (None, None),
             };
-            let offsets = group.offsets.iter_after(from).filter(move |_| roster_after.is_none());
+            let offsets = group.offsets.iter_after(from).filter(move |_| members_after.is_none());
             let offsets = offsets.map(move |(topic, partition, committed)| Change::Offset {
                 group: id.clone(),
                 topic: topic.to_owned(),
                 partition,
                 committed: Some(committed.clone()),
             });
-            let roster = group.roster_records();
-            let roster = roster.filter(move |change| roster_after.is_none_or(|after| change.key() > *after));
-            let roster = roster.map(move |change| Change::Roster { group: id.clone(), change });
-            stored.into_iter().chain(offsets).chain(roster)
+            let member_changes = group.member_records();
+            let member_changes =
+                member_changes.filter(move |change| members_after.is_none_or(|after| change.key() > *after));
+            let member_changes = member_changes.map(move |change| Change::GroupMembers { group: id.clone(), change });
+            stored.into_iter().chain(offsets).chain(member_changes)
         })
     }
 
@@ -84,13 +85,13 @@ impl<K> LiveRecords<Change> for Groups<K> {
                 let committed = Some(group.offsets.get(topic, *partition)?.clone());
                 Some(Change::Offset { group: id, topic: topic.clone(), partition: *partition, committed })
             }
-            Entry::Roster((group_type, key)) => {
+            Entry::GroupMembers((group_type, key)) => {
                 let change = match group_type {
                     GroupType::Consumer => AnyChange::Consumer(group.consumers.record(key)?),
                     GroupType::Share => AnyChange::Share(group.share.record(key)?),
                     GroupType::Streams => AnyChange::Streams(group.streams.record(key)?),
                 };
-                Some(Change::Roster { group: id, change })
+                Some(Change::GroupMembers { group: id, change })
             }
         }
     }
@@ -120,13 +121,13 @@ impl<K> Group<K> {
                 let before = std::mem::replace(&mut self.stored, stored.map(|stored| *stored));
                 Change::Generation { group, stored: before.map(Box::new) }
             }
-            Change::Roster { group, change } => {
+            Change::GroupMembers { group, change } => {
                 let before = match change {
                     AnyChange::Consumer(change) => AnyChange::Consumer(self.consumers.apply(change)),
                     AnyChange::Share(change) => AnyChange::Share(self.share.apply(change)),
                     AnyChange::Streams(change) => AnyChange::Streams(self.streams.apply(change)),
                 };
-                Change::Roster { group, change: before }
+                Change::GroupMembers { group, change: before }
             }
         }
     }
@@ -140,7 +141,7 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
     fn replay(&mut self, key: Bytes, value: Option<Bytes>) -> Result<(), NotARecord> {
         let change = Change::decode(key, value)?;
         if !self.pending.is_empty() {
-            self.pending.note_changes(&[(change.key(), change.is_deletion())]);
+            self.pending.record_changes(&[(change.key(), change.is_deletion())]);
         }
         self.journal.replay(change, |change| apply(&mut self.groups, change));
         Ok(())
@@ -172,7 +173,7 @@ impl<K: Send + 'static> StateMachine for Coordinator<K> {
 
     fn committed(&mut self, ticket: u64, at: Offset, now: Now) {
         let Some(Completed { owner, changed, follow_up }) = self.journal.complete(ticket) else { return };
-        self.pending.note_changes(&changed);
+        self.pending.record_changes(&changed);
         match follow_up {
             OnCommit::Nothing => {}
             OnCommit::Reply(key, reply) => self.reply(key, reply),
@@ -259,9 +260,9 @@ impl<K> Coordinator<K> {
                 *reply = awaited.not_stored(error);
             }
         }
-        let with_roster =
-            owner.clone().filter(|_| changed.iter().any(|(key, _)| matches!(key.entry, Entry::Roster(_))));
-        if let Some(id) = &with_roster {
+        let with_members =
+            owner.clone().filter(|_| changed.iter().any(|(key, _)| matches!(key.entry, Entry::GroupMembers(_))));
+        if let Some(id) = &with_members {
             self.with_group(id, |this, id, group| this.undo_conversion(now, id, group));
         }
         match follow_up {
@@ -279,7 +280,7 @@ impl<K> Coordinator<K> {
             OnCommit::Snapshot => self.journal.snapshot_failed(),
         }
         self.write_completed(owner);
-        with_roster
+        with_members
     }
 
     fn write_completed(&mut self, group: Option<String>) {
@@ -331,7 +332,7 @@ impl<K> Coordinator<K> {
                 Change::Offset { topic, partition, committed: None, .. } => {
                     offsets.to_mut().remove(topic, *partition);
                 }
-                Change::Generation { .. } | Change::Roster { .. } => {}
+                Change::Generation { .. } | Change::GroupMembers { .. } => {}
             }
         }
         offsets

@@ -222,8 +222,8 @@ impl Image {
             Record::Partition(partition) => self.apply_partition(partition, delta)?,
             Record::TopicDeleted(deleted) => {
                 let id = topic_id(&deleted.topic_id)?;
-                if let Some(kept) = self.kept.remove(id) {
-                    delta.changes.push(Change::TopicErased(kept.topic));
+                if let Some(soft_deleted) = self.soft_deleted.remove(id) {
+                    delta.changes.push(Change::TopicErased(soft_deleted.topic));
                     return Ok(());
                 }
                 let topic = self.topics.remove(id).ok_or_else(|| no_such(id))?;
@@ -375,7 +375,7 @@ impl Image {
 
     fn apply_topic(&mut self, record: &TopicRecord, delta: &mut Delta) -> Result<(), ApplyError> {
         let id = topic_id(&record.topic_id)?;
-        if self.topic(&record.name).is_some() || self.existing_or_kept(id).is_some() {
+        if self.topic(&record.name).is_some() || self.existing_or_soft_deleted(id).is_some() {
             return Err(ApplyError::TopicExists(record.name.clone()));
         }
         let topic = self.new_topic(id, &record.name);
@@ -387,7 +387,7 @@ impl Image {
     fn apply_partition(&mut self, record: &PartitionRecord, delta: &mut Delta) -> Result<(), ApplyError> {
         let id = topic_id(&record.topic_id)?;
         let number = record.partition;
-        let place = usize::try_from(number).map_err(|_| ApplyError::Malformed("a partition's number"))?;
+        let index = usize::try_from(number).map_err(|_| ApplyError::Malformed("a partition's number"))?;
         let partition = Partition {
             leader: (record.leader >= 0).then_some(NodeId(record.leader)),
             leader_epoch: LeaderEpoch(record.leader_epoch),
@@ -408,11 +408,11 @@ impl Image {
             uncompared: record.comparison.as_ref().map(|it| it.to_uncompared()).unwrap_or_default(),
         };
         check_sets(&partition)?;
-        let topic = self.existing_or_kept(id).ok_or_else(|| no_such(id))?;
+        let topic = self.existing_or_soft_deleted(id).ok_or_else(|| no_such(id))?;
         let name = &topic.name;
         let fell = |was, is| ApplyError::EpochFell { topic: name.to_string(), partition: number, was, is };
         let added = topic.partitions.len();
-        let change = match topic.partitions.get(place) {
+        let change = match topic.partitions.get(index) {
             Some(was) if partition.leader_epoch < was.leader_epoch => {
                 Err(fell(was.leader_epoch.0, partition.leader_epoch.0))
             }
@@ -423,13 +423,13 @@ impl Image {
                 Err(fell(was.leader_epoch.0, partition.leader_epoch.0))
             }
             Some(_) => Ok(Change::PartitionChanged { topic: id, partition: number }),
-            None if place == added => Ok(Change::PartitionAdded { topic: id, partition: number }),
+            None if index == added => Ok(Change::PartitionAdded { topic: id, partition: number }),
             None => Err(ApplyError::NoSuchTopic(format!("{name}-{number}"))),
         };
         delta.changes.push(change?);
         let log = LogId { topic: id, partition: number };
         match topic.undo.deleted {
-            Some(_) => self.kept.set_partition(log, partition),
+            Some(_) => self.soft_deleted.set_partition(log, partition),
             None => self.topics.set_partition(log, partition),
         }
         Ok(())
@@ -478,7 +478,7 @@ impl Image {
 
     fn refresh_all_configs(&mut self, delta: &mut Delta) {
         self.refresh_configs(self.topics().map(|topic| topic.id).collect(), delta);
-        self.refresh_kept_configs();
+        self.refresh_soft_deleted_configs();
     }
 
     /// Resolves the configurations of these topics again. Changes only the topics whose configuration differs.

@@ -15,7 +15,7 @@ use super::remote::pointer_record;
 use super::schema_ids;
 use super::snapshot::{config_record, partition_record, push_topic, topic_record};
 use super::topic_config::{self, REMOTE_ENABLE, table_default};
-use super::undo::{Hidden, Lowered, Marks, StoredRetention, Undo};
+use super::undo::{Hidden, Lowered, StoredRetention, Undo, UndoState};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use crate::metadata::remote::Pointer;
 use crate::names::{self, SCHEMAS, TRANSACTION_STATE};
@@ -106,7 +106,7 @@ impl Image {
     }
 
     /// Records in the metadata of a restored broker that it lacks the progress of some share groups.
-    pub fn note_lost_shares(&mut self, now: Timestamp) -> Result<(), ApplyError> {
+    pub fn record_lost_shares(&mut self, now: Timestamp) -> Result<(), ApplyError> {
         let record = config_record(&ConfigResource::AllBrokers, SHARES_LOST, Some(now.0.to_string()));
         let position = self.position();
         self.apply(position.next, position.epoch, &record, &mut Delta::default())
@@ -146,8 +146,8 @@ impl Image {
     pub fn to_remote_backup(&self) -> Vec<u8> {
         let mut records = self.first_records();
         // Each deleted topic frees its name before the next topic needs it.
-        for kept in self.kept.values() {
-            push_topic(&mut records, &kept.topic, &kept.configs);
+        for soft_deleted in self.soft_deleted.values() {
+            push_topic(&mut records, &soft_deleted.topic, &soft_deleted.configs);
         }
         records.extend(self.topic_records(|_| true, true));
         let with_undo = self.topics().filter(|topic| *topic.undo != Undo::default());
@@ -278,13 +278,18 @@ impl Image {
             }
         };
         // Each deleted topic frees its name before the next topic needs it.
-        let kept = self.kept.values().filter(|kept| store.is_some() && self.remote.contains_key(&kept.topic.id));
+        let soft_deleted = self
+            .soft_deleted
+            .values()
+            .filter(|soft_deleted| store.is_some() && self.remote.contains_key(&soft_deleted.topic.id));
         let existing = self.topics().filter(|topic| is_backed_up(&topic.name));
-        for (topic, of_kept) in kept.map(|it| (&it.topic, Some(&*it.configs))).chain(existing.map(|it| (it, None))) {
+        for (topic, soft_deleted_configs) in
+            soft_deleted.map(|it| (&it.topic, Some(&*it.configs))).chain(existing.map(|it| (it, None)))
+        {
             records.push(topic_record(topic.id, &topic.name));
             let partitions = Vec::from_iter((0..).zip(&topic.partitions).map(|(partition, was)| {
                 let pointer = store.and_then(|store| store.pointers.get(&LogId { topic: topic.id, partition }));
-                alone(node, was, pointer, of_kept.is_some())
+                alone(node, was, pointer, soft_deleted_configs.is_some())
             }));
             records.extend((0..).zip(&partitions).map(|(number, state)| partition_record(topic.id, number, state)));
             let epochs = partitions.iter().map(|state| state.leader_epoch);
@@ -295,7 +300,7 @@ impl Image {
                 false => mirror.restored(epochs, now).to_record(topic.id),
             }));
             let resource = ConfigResource::Topic(topic.name.to_string());
-            configs(&mut records, &resource, of_kept.unwrap_or(self.overrides(&resource)));
+            configs(&mut records, &resource, soft_deleted_configs.unwrap_or(self.overrides(&resource)));
             if broker.keeps_all_records && !topic.internal {
                 records.extend(RETENTION.map(|name| config_record(&resource, name, Some("-1".into()))));
             }
@@ -326,15 +331,15 @@ impl FromStore<'_> {
     /// What can be undone of a topic that has only its uploaded records. New records get the offsets after them, so these offsets
     /// must not be hidden.
     fn undo_of(&self, topic: &Topic) -> Undo {
-        let marks = topic.undo.marks.iter().filter_map(|(&partition, marks)| {
-            let (hidden, pointer) = (marks.hidden?, self.pointers.get(&LogId { topic: topic.id, partition })?);
+        let state = topic.undo.state.iter().filter_map(|(&partition, state)| {
+            let (hidden, pointer) = (state.hidden?, self.pointers.get(&LogId { topic: topic.id, partition })?);
             let hidden = Some(Hidden { below: hidden.below.min(pointer.floor()), ..hidden });
-            Some((partition, Marks { hidden, ..Marks::default() }))
+            Some((partition, UndoState { hidden, ..UndoState::default() }))
         });
         Undo {
             deleted: topic.undo.deleted.map(|at| at.max(self.now)),
             lowered: topic.undo.lowered.map(|lowered| Lowered { at: lowered.at.max(self.now), ..lowered }),
-            marks: marks.collect(),
+            state: state.collect(),
             outcomes: Default::default(),
         }
     }

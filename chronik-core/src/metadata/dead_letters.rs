@@ -12,7 +12,7 @@ pub const DEFAULT_PREFIX: &str = "dlq.";
 
 /// A node knows its configuration. Commands know only the defaults, since brokers do not describe these keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Hindrance<'a> {
+pub enum Blocker<'a> {
     /// The feature level has no dead letters.
     FeatureLevel,
     /// The name lacks this prefix of the node.
@@ -24,7 +24,7 @@ pub enum Hindrance<'a> {
     Mirrored,
 }
 
-impl<'a> Hindrance<'a> {
+impl<'a> Blocker<'a> {
     /// All that keeps a node with this prefix from writing letters to the topic of this name.
     pub fn all(name: &str, topic: Option<&Topic>, prefix: &'a str) -> impl Iterator<Item = Self> + use<'a> {
         let is_mirrored = topic.and_then(Topic::mirror_state).is_some_and(|state| !state.accepts_writes());

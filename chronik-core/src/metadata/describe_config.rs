@@ -98,13 +98,13 @@ impl<'a> Sources<'a> {
     ) -> Vec<ConfigSynonym> {
         let synonym = |name: &'static str, text: &str, source| ConfigSynonym::new(name, kind, text, source);
         let set = |resource, source| Some(synonym(name, self.image.overrides(&resource).get(name)?, source));
-        let places = [
+        let sources = [
             self.broker.and_then(|broker| set(ConfigResource::Broker(broker), ConfigSource::DynamicBroker)),
             set(ConfigResource::AllBrokers, ConfigSource::DynamicDefaultBroker),
             in_file.map(|text| synonym(name, text, ConfigSource::StaticBroker)),
             default.map(|(name, text)| synonym(name, text, ConfigSource::Default)),
         ];
-        places.into_iter().flatten().collect()
+        sources.into_iter().flatten().collect()
     }
 
     /// The broker's values for the default of a topic configuration.

@@ -3,8 +3,8 @@
 //! The metadata alone cannot tell: a node that has just ended is active and in sync there until it is fenced. So a node counts
 //! only if it has also answered just now. **In doubt, the answer is no.**
 
+use super::demotion_reasons::{DemotionReason, DemotionReasons, link};
 use super::image::{Image, Partition};
-use super::obstacles::{Obstacle, Obstacles, link};
 use crate::ids::NodeId;
 use crate::words::{have, named, nodes};
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,9 +33,9 @@ pub enum Trouble {
     Inactive,
     /// The metadata does not contain all of its failed logs yet.
     FailedLogs,
-    NoRoom,
+    NoSpace,
     /// It differs from its peers in this way.
-    Obstacle(String),
+    DemotionReason(String),
 }
 
 impl fmt::Display for Trouble {
@@ -45,8 +45,8 @@ impl fmt::Display for Trouble {
             Self::NotReady(why) => write!(f, "is not ready: {why}"),
             Self::Inactive => f.write_str("is fenced or stopping"),
             Self::FailedLogs => f.write_str("has logs that have failed"),
-            Self::NoRoom => f.write_str("has a full disk"),
-            Self::Obstacle(text) => write!(f, "should not lead: {text}"),
+            Self::NoSpace => f.write_str("has a full disk"),
+            Self::DemotionReason(text) => write!(f, "should not lead: {text}"),
         }
     }
 }
@@ -110,11 +110,17 @@ impl Replicas<'_> {
 
 impl Survey {
     /// `image` must be at least as new as that of each node when it answered. It then contains each restart before an answer.
-    pub fn new(image: &Image, voters: &[Voter], answers: &BTreeMap<NodeId, NodeAnswer>, obstacles: &Obstacles) -> Self {
+    pub fn new(
+        image: &Image,
+        voters: &[Voter],
+        answers: &BTreeMap<NodeId, NodeAnswer>,
+        demotion_reasons: &DemotionReasons,
+    ) -> Self {
         let trouble = |node: NodeId| {
-            let found = obstacles.brokers.get(&node).into_iter().flatten().find(|(it, _)| it.is_from_comparison());
+            let found =
+                demotion_reasons.brokers.get(&node).into_iter().flatten().find(|(it, _)| it.is_from_comparison());
             if let Some((_, text)) = found.filter(|_| answers.contains_key(&node)) {
-                return Some(Trouble::Obstacle(text.clone()));
+                return Some(Trouble::DemotionReason(text.clone()));
             }
             let Some(answer) = answers.get(&node) else {
                 return Some(if image.is_drained(node) { Trouble::Drained } else { Trouble::Silent });
@@ -128,7 +134,7 @@ impl Survey {
             if answer.failed_logs > image.failed_logs(broker).count() {
                 return Some(Trouble::FailedLogs);
             }
-            obstacles.brokers.get(&node)?.contains_key(&Obstacle::NoRoom).then_some(Trouble::NoRoom)
+            demotion_reasons.brokers.get(&node)?.contains_key(&DemotionReason::NoSpace).then_some(Trouble::NoSpace)
         };
         let all = image.brokers().keys().copied().chain(voters.iter().map(|(node, _)| *node));
         let links =

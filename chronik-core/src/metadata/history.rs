@@ -5,7 +5,7 @@
 //! cluster's id and begins another history, because its records differ from those that the former nodes have or still write.
 //!
 //! A **storage location** is a log, an engine's directory, a prefix in an object store or a backup. It stores the
-//! [`Mark`] of the metadata that wrote to it. Before a broker serves from such a location, writes to it or deletes in
+//! [`MetadataPosition`] of the metadata that wrote to it. Before a broker serves from such a location, writes to it or deletes in
 //! it, it asks [`Image::standing`].
 
 use super::apply::ApplyError;
@@ -41,7 +41,7 @@ pub(super) struct Lineage {
 
 /// The state of the metadata that has written to a storage location.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct MetadataPosition {
     pub cluster_id: String,
     pub history: History,
     /// The metadata had all records before this offset.
@@ -86,7 +86,7 @@ pub struct HistoryRecord {
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-struct StoredMark {
+struct StoredMetadataPosition {
     #[prost(string, tag = "1")]
     cluster_id: String,
     #[prost(message, required, tag = "2")]
@@ -134,20 +134,20 @@ impl Lineage {
     }
 }
 
-impl Mark {
+impl MetadataPosition {
     pub fn to_bytes(&self) -> Vec<u8> {
         let (cluster_id, history) = (self.cluster_id.clone(), self.history.stored());
-        StoredMark { cluster_id, history, position: self.position.0 }.encode_to_vec()
+        StoredMetadataPosition { cluster_id, history, position: self.position.0 }.encode_to_vec()
     }
 
     /// `None` if the bytes are not a metadata position. Fields that later releases add are skipped.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let StoredMark { cluster_id, history, position } = StoredMark::decode(bytes).ok()?;
+        let StoredMetadataPosition { cluster_id, history, position } = StoredMetadataPosition::decode(bytes).ok()?;
         Some(Self { cluster_id, history: History::of(&history)?, position: Offset(position) })
     }
 }
 
-impl fmt::Display for Mark {
+impl fmt::Display for MetadataPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "cluster {}, {}, metadata offset {}", self.cluster_id, self.history, self.position)
     }
@@ -174,20 +174,24 @@ impl Image {
 
     /// The metadata position for a storage location that is written on the basis of this image, which must be
     /// committed.
-    pub fn mark(&self) -> Mark {
-        Mark { cluster_id: self.cluster_id.to_string(), history: self.history(), position: self.position.next }
+    pub fn metadata_position(&self) -> MetadataPosition {
+        MetadataPosition {
+            cluster_id: self.cluster_id.to_string(),
+            history: self.history(),
+            position: self.position.next,
+        }
     }
 
     /// Compares the metadata position of a storage location with this image.
-    pub fn standing(&self, mark: &Mark) -> Standing {
+    pub fn standing(&self, written_at: &MetadataPosition) -> Standing {
         let Lineage { present, shared } = self.lineage;
-        if mark.cluster_id != *self.cluster_id {
+        if written_at.cluster_id != *self.cluster_id {
             Standing::Foreign
-        } else if mark.history == present {
-            if mark.position <= self.position.next { Standing::Known } else { Standing::Newer }
-        } else if shared.is_some_and(|(former, until)| mark.history == former && mark.position <= until) {
+        } else if written_at.history == present {
+            if written_at.position <= self.position.next { Standing::Known } else { Standing::Newer }
+        } else if shared.is_some_and(|(former, until)| written_at.history == former && written_at.position <= until) {
             Standing::Known
-        } else if mark.history.generation < present.generation {
+        } else if written_at.history.generation < present.generation {
             Standing::Former
         } else {
             Standing::Rival
@@ -243,12 +247,12 @@ mod tests {
     }
 
     #[test]
-    fn a_mark_is_known_only_to_metadata_that_has_its_records() {
+    fn a_position_is_known_only_to_metadata_that_has_its_records() {
         let old = cluster(1);
         let new = after(&old, &[]);
         let [branched, twin] = [2, 3].map(|id| after(&old, &branch(&old, [id; 16]).records));
         let standing = |image: &Image, writer: &Image| {
-            image.standing(&Mark::from_bytes(&writer.mark().to_bytes()).expect("it is read"))
+            image.standing(&MetadataPosition::from_bytes(&writer.metadata_position().to_bytes()).expect("it is read"))
         };
         assert_eq!([standing(&new, &old), standing(&new, &new)], [Standing::Known; 2]);
         assert_eq!(standing(&old, &new), Standing::Newer);
@@ -256,7 +260,7 @@ mod tests {
         assert_eq!(standing(&after(&branched, &[]), &new), Standing::Former);
         assert_eq!([standing(&new, &branched), standing(&twin, &branched)], [Standing::Rival; 2]);
         assert_eq!(standing(&new, &cluster(9)), Standing::Foreign);
-        assert_eq!(Mark::from_bytes(&[]), None);
+        assert_eq!(MetadataPosition::from_bytes(&[]), None);
     }
 
     #[test]

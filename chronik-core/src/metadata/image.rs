@@ -11,14 +11,14 @@
 use super::access::Access;
 use super::client_quotas::ClientQuotas;
 use super::credentials::Credentials;
+use super::demotion_reasons::DemotionReasons;
 use super::dynamic_broker_config::{DynamicBrokerConfig, DynamicBrokerConfigDef};
 use super::engines::StorageEngines;
 use super::group_config::GroupDefaults;
 use super::log_comparison::Comparison;
 use super::mirror::{Mirror, Seen};
-use super::obstacles::Obstacles;
 use super::topic_config::{self, Durability, InvalidConfig, TOPIC_CONFIGS, TopicConfig, TopicConfigDef, Unit};
-use super::topics::{KeptTopics, SharedMap, Topics};
+use super::topics::{SharedMap, SoftDeletedTopics, Topics};
 use super::undo::{StoredRetention, Undo};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use crate::names;
@@ -339,13 +339,13 @@ pub struct Image {
     /// The data directories of unregistered brokers, as far as this node has applied their unregistration.
     pub(super) former_directories: Unrecorded<BTreeMap<NodeId, [u8; 16]>>,
     /// Only set in the controller's image.
-    pub(super) obstacles: Unrecorded<Obstacles>,
+    pub(super) demotion_reasons: Unrecorded<DemotionReasons>,
     /// Likewise.
-    pub(super) rooms: Unrecorded<Option<Arc<super::rooms::Rooms>>>,
+    pub(super) cluster_space: Unrecorded<Option<Arc<super::cluster_space::ClusterSpace>>>,
     pub(super) topics: Topics,
     pub(super) configs: SharedMap<ConfigResource, Configs>,
     /// Deleted topics that can be restored. They are in none of the other maps.
-    pub(super) kept: KeptTopics,
+    pub(super) soft_deleted: SoftDeletedTopics,
     pub(super) retentions: Arc<BTreeMap<NodeId, StoredRetention>>,
     pub(super) remote: super::remote::Pointers,
     /// Not part of the topics, so that a report changes no topic.
@@ -376,11 +376,11 @@ impl Image {
             features_epoch: -1,
             brokers: Arc::default(),
             former_directories: Unrecorded::default(),
-            obstacles: Unrecorded::default(),
-            rooms: Unrecorded::default(),
+            demotion_reasons: Unrecorded::default(),
+            cluster_space: Unrecorded::default(),
             topics: Topics::default(),
             configs: SharedMap::default(),
-            kept: KeptTopics::default(),
+            soft_deleted: SoftDeletedTopics::default(),
             retentions: Arc::default(),
             remote: SharedMap::default(),
             mirrors_seen: SharedMap::default(),
@@ -441,12 +441,12 @@ impl Image {
     }
 
     /// Why brokers should not lead. Only the controller's image contains this.
-    pub fn obstacles(&self) -> &Arc<Obstacles> {
-        &self.obstacles.0
+    pub fn demotion_reasons(&self) -> &Arc<DemotionReasons> {
+        &self.demotion_reasons.0
     }
 
-    pub fn set_obstacles(&mut self, obstacles: Arc<Obstacles>) {
-        self.obstacles = Unrecorded(obstacles);
+    pub fn set_demotion_reasons(&mut self, demotion_reasons: Arc<DemotionReasons>) {
+        self.demotion_reasons = Unrecorded(demotion_reasons);
     }
 
     /// All topics, in the order of their names.
@@ -464,7 +464,7 @@ impl Image {
 
     /// The number of topics and partitions, with the soft-deleted ones.
     pub fn topics_and_partitions(&self) -> usize {
-        self.topics.count() + self.topics.partitions() + self.kept.count() + self.kept.used().partitions
+        self.topics.count() + self.topics.partitions() + self.soft_deleted.count() + self.soft_deleted.used().partitions
     }
 
     pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {

@@ -3,8 +3,8 @@
 //! Changes that a leader requested are excluded, because the leader knows the reason and logs it.
 
 use super::apply::{Change, Delta};
+use super::demotion_reasons::DemotionReason;
 use super::image::{Image, Partition};
-use super::obstacles::Obstacle;
 use crate::ids::{LogId, NodeId};
 use crate::partition::in_sync::{InSyncCause, InSyncMove};
 use std::collections::BTreeSet;
@@ -51,6 +51,6 @@ fn why_left(before: &Image, after: &Image, log: LogId, is: &Partition, node: Nod
     } else if !broker.serves(log) {
         Some(InSyncCause::LogFailed)
     } else {
-        after.obstacles().has(node, Obstacle::impairs).then_some(InSyncCause::Impaired)
+        after.demotion_reasons().has(node, DemotionReason::impairs).then_some(InSyncCause::Impaired)
     }
 }

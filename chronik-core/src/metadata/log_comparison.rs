@@ -132,7 +132,7 @@ impl Image {
     ///
     /// Without syncs, a crash may lose committed records. An only replica has no other copy to wait for.
     pub fn expects_records(&self, node: NodeId, log: LogId, stored: StoredWatermark) -> bool {
-        let Some(topic) = self.existing_or_kept(log.topic) else { return false };
+        let Some(topic) = self.existing_or_soft_deleted(log.topic) else { return false };
         let Some(state) = topic.partition(log.partition) else { return false };
         // The return of an awaited replica repeats the election that has passed over it.
         let passed_over = state.uncompared.get(&node).copied().filter(|_| !state.comparison.awaited.contains(&node));

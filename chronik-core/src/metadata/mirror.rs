@@ -14,8 +14,7 @@ pub mod settings;
 
 use super::image::{Image, Topic};
 use crate::ids::{LeaderEpoch, Offset, TopicId};
-use crate::partition::mirrored::MirroredLog;
-use crate::partition::mirrored::State;
+use crate::partition::mirrored::{MirroredLog, State};
 use crate::security::acl::Acl;
 use crate::time::Timestamp;
 use std::fmt;

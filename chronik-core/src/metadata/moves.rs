@@ -9,7 +9,7 @@
 //! | [`super::rebalancing::DONE`] | all brokers | The steps of recent rebalances, whose partitions rest. |
 //! | [`MOVE_RATE`] | all brokers | The limit for the copies. |
 //! | [`MOVE_RATE_NEEDED`] | all brokers | A higher limit, which only the controller sets, while producers are too fast for the other. |
-//! | [`DISK_PERCENT`] | all brokers | How full the copies may make a disk ([`super::rooms`]). |
+//! | [`DISK_PERCENT`] | all brokers | How full the copies may make a disk ([`super::cluster_space`]). |
 //!
 //! These and the partitions are the whole state, so a new controller continues where the last one has stopped. Earlier
 //! releases store configurations that they do not know, and ignore them.

@@ -68,9 +68,12 @@ impl Image {
 
     /// The claim that follows the planned one. The image must be committed. `nonce` is random.
     pub fn next_claim(&self, nonce: u64) -> Claim {
-        let mark = self.mark();
-        let position = self.ownership.planned.map_or(mark.position, |last| mark.position.max(last.position + 1));
-        Claim { generation: self.ownership.generation(), position, nonce, history: mark.history }
+        let metadata_position = self.metadata_position();
+        let position = self
+            .ownership
+            .planned
+            .map_or(metadata_position.position, |last| metadata_position.position.max(last.position + 1));
+        Claim { generation: self.ownership.generation(), position, nonce, history: metadata_position.history }
     }
 
     /// Whether the metadata was recovered, and has not taken over the store since.

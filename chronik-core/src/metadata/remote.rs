@@ -9,8 +9,7 @@ use super::image::{Image, Topic};
 use super::records::{LogRecord, Record, TopicDeletedRecord};
 use super::snapshot::log_record;
 use super::topics::{SharedMap, or_default};
-use crate::ids::{LeaderEpoch, Offset};
-use crate::ids::{LogId, NodeId, TopicId};
+use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use crate::partition::recovery::Recovered;
 use crate::time::Timestamp;
 use prost::Message;
@@ -182,17 +181,17 @@ impl Image {
 
     /// The topics that cannot be restored any more, and may still have objects.
     pub fn erased_remote_topics(&self) -> impl Iterator<Item = TopicId> {
-        self.remote.keys().copied().filter(|id| self.existing_or_kept(*id).is_none())
+        self.remote.keys().copied().filter(|id| self.existing_or_soft_deleted(*id).is_none())
     }
 
     /// Whether a topic that exists or can be restored has a pointer. The store then has the state of the cluster, too.
     pub fn has_remote_topics(&self) -> bool {
-        self.remote.keys().any(|id| self.existing_or_kept(*id).is_some())
+        self.remote.keys().any(|id| self.existing_or_soft_deleted(*id).is_some())
     }
 
     /// Whether the metadata needs the feature [`REMOTE`].
     pub(super) fn uses_remote(&self) -> bool {
-        !self.remote.is_empty() || self.topics().chain(self.kept_topics()).any(|topic| self.is_remote(topic))
+        !self.remote.is_empty() || self.topics().chain(self.soft_deleted_topics()).any(|topic| self.is_remote(topic))
     }
 
     pub(super) fn apply_remote(&mut self, record: &RemoteRecord, delta: &mut Delta) -> Result<(), ApplyError> {

@@ -62,7 +62,7 @@ pub enum Request {
     /// The sender gives up these offline logs, if their partitions still have the leaders of these epochs.
     GiveUpLogs(Vec<(LogId, LeaderEpoch)>),
     /// The same in partitions without a leader, whose elections also wait for the sender's stale copies.
-    OfferSpares(Vec<(LogId, LeaderEpoch)>),
+    OfferStaleCopies(Vec<(LogId, LeaderEpoch)>),
     /// Where the sender's logs end, for elections that compare them.
     LogEnds { broker_epoch: Offset, ends: Vec<ReportedEnd> },
     /// Sent by the leader of these partitions with a remote tier.
@@ -172,9 +172,9 @@ mod tests {
     use super::*;
     use crate::ids::{ProducerId, TopicId};
     use crate::metadata::controller::{AlterPartitionError, AlteredPartition, Lost, WantedInSync, supported_features};
+    use crate::metadata::demotion_reasons::{BrokerDemotionReasons, DemotionReason, DemotionReasons};
     use crate::metadata::image::Listener;
     use crate::metadata::log_comparison::LogEnd;
-    use crate::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
     use crate::metadata::raft::{VoterChangeError, VoterDelay};
     use crate::partition::watermark::StoredWatermark;
     use std::sync::Arc;
@@ -216,13 +216,13 @@ mod tests {
                 applied: Offset(0),
                 offline: vec![LOG],
                 wants_shutdown: true,
-                obstacles: full(),
+                demotion_reasons: full(),
                 unreachable: [NodeId(-1), NodeId(0), NodeId(300)].into(),
             }),
             Request::Heartbeat(Heartbeat::default()),
             Request::LeadersLack(vec![(LOG, LeaderEpoch(4))]),
             Request::GiveUpLogs(vec![(LOG, LeaderEpoch(4))]),
-            Request::OfferSpares(vec![(LOG, LeaderEpoch(4))]),
+            Request::OfferStaleCopies(vec![(LOG, LeaderEpoch(4))]),
             Request::LogEnds { broker_epoch: Offset(5), ends: vec![end(None), end(Some(LeaderEpoch(0)))] },
             Request::AlterPartitions(AlterPartitions { broker_epoch: Offset(5), seq: 1, partitions: vec![wanted] }),
             Request::AllocateProducerIds { broker_epoch: Offset(0) },
@@ -250,8 +250,8 @@ mod tests {
         ]
     }
 
-    fn full() -> BrokerObstacles {
-        [(Obstacle::NoRoom, "/data".to_owned()), (Obstacle::Certificate, String::new())].into()
+    fn full() -> BrokerDemotionReasons {
+        [(DemotionReason::NoSpace, "/data".to_owned()), (DemotionReason::Certificate, String::new())].into()
     }
 
     fn forwarded(address: IpAddr) -> Request {
@@ -290,16 +290,19 @@ mod tests {
             AlterPartitionError::IneligibleReplica(NodeId(0)),
         ];
         let outcomes = errors.into_iter().map(Err).chain([Ok(altered)]).map(|outcome| (LOG, outcome));
-        let obstacles = Obstacles {
-            brokers: [(NodeId(0), full()), (NodeId(7), BrokerObstacles::new())].into(),
+        let demotion_reasons = DemotionReasons {
+            brokers: [(NodeId(0), full()), (NodeId(7), BrokerDemotionReasons::new())].into(),
             cut_links: [(NodeId(0), NodeId(2)), (NodeId(1), NodeId(2))].into(),
         };
         let others = [
             Answer::Registered { broker_epoch: Offset(0) },
             Answer::RemoteBatch(vec![false, true, false]),
             Answer::Heartbeat(HeartbeatAnswer::default()),
-            Answer::Heartbeat(HeartbeatAnswer { fenced: true, may_stop: true, obstacles: Arc::default() }),
-            Answer::Heartbeat(HeartbeatAnswer { obstacles: Arc::new(obstacles), ..HeartbeatAnswer::default() }),
+            Answer::Heartbeat(HeartbeatAnswer { fenced: true, may_stop: true, demotion_reasons: Arc::default() }),
+            Answer::Heartbeat(HeartbeatAnswer {
+                demotion_reasons: Arc::new(demotion_reasons),
+                ..HeartbeatAnswer::default()
+            }),
             Answer::AlterPartitions(outcomes.collect()),
             Answer::ProducerIds(ProducerIdBlock { first: ProducerId(0), count: 1_000 }),
             Answer::Forwarded { frame: Bytes::from_static(b"answer") },

@@ -43,8 +43,8 @@ impl Image {
         }
         records.extend(self.retentions.iter().map(|(node, stored)| stored.to_record(*node)));
         // Each deleted topic frees its name before the next topic needs it.
-        for kept in self.kept.values() {
-            push_topic(&mut records, &kept.topic, &kept.configs);
+        for soft_deleted in self.soft_deleted.values() {
+            push_topic(&mut records, &soft_deleted.topic, &soft_deleted.configs);
         }
         for topic in self.topics() {
             push_topic(&mut records, topic, &BTreeMap::new());

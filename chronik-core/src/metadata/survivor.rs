@@ -70,7 +70,7 @@ pub fn continue_alone(image: &Image, survivor: &Survivor) -> Vec<Record> {
     records.extend(image.brokers().values().map(|broker| {
         Record::BrokerUnregistered(BrokerUnregisteredRecord { node_id: broker.id.0, broker_epoch: broker.epoch.0 })
     }));
-    for topic in image.topics().chain(image.kept_topics()) {
+    for topic in image.topics().chain(image.soft_deleted_topics()) {
         for (number, was) in (0..).zip(&topic.partitions) {
             let leader_epoch = LeaderEpoch(was.leader_epoch.0.saturating_add(EPOCHS_SKIPPED));
             // The survivor's metadata may be too old to show that it lacks records, and epochs of producers must not go back.

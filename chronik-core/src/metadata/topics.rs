@@ -3,7 +3,7 @@
 //! All changes pass through this module, so the indexes depend only on the topics.
 
 use super::image::{Image, Partition, Topic};
-use super::undo::KeptTopic;
+use super::undo::SoftDeletedTopic;
 use crate::ids::{LogId, NodeId, TopicId};
 use crate::names::collision_key;
 use crate::time::Timestamp;
@@ -75,14 +75,14 @@ fn is_returnable(partition: &Partition) -> bool {
 }
 
 impl Indexes {
-    fn note_topic(&mut self, topic: &Topic, exists: bool) {
+    fn record_topic(&mut self, topic: &Topic, exists: bool) {
         set_member(&mut self.growing, topic.name.clone(), exists && topic.config.replicas.is_some());
         set_member(&mut self.mirrored, topic.name.clone(), exists && topic.mirror.is_some());
         set_member(&mut self.with_leader_racks, topic.name.clone(), exists && !topic.config.leader_racks.is_empty());
         set_member(&mut self.lowered, topic.id, exists && topic.undo.lowered.is_some());
     }
 
-    fn note_partition(&mut self, topic: &Topic, number: i32, was: Option<&Partition>, is: Option<&Partition>) {
+    fn record_partition(&mut self, topic: &Topic, number: i32, was: Option<&Partition>, is: Option<&Partition>) {
         self.partitions = self.partitions + usize::from(is.is_some()) - usize::from(was.is_some());
         set_member(&mut self.returnable, (topic.name.clone(), number), is.is_some_and(is_returnable));
         let log = LogId { topic: topic.id, partition: number };
@@ -186,9 +186,9 @@ impl Topics {
 
     /// Its id and its name must be free.
     pub fn insert(&mut self, topic: Arc<Topic>) {
-        self.indexes.note_topic(&topic, true);
+        self.indexes.record_topic(&topic, true);
         for (number, state) in (0..).zip(&topic.partitions) {
-            self.indexes.note_partition(&topic, number, None, Some(state));
+            self.indexes.record_partition(&topic, number, None, Some(state));
         }
         if topic.name.contains('.') {
             self.dotted.insert_mut(collision_key(&topic.name), topic.name.clone());
@@ -199,9 +199,9 @@ impl Topics {
 
     pub fn remove(&mut self, id: TopicId) -> Option<Arc<Topic>> {
         let topic = self.get(id)?.clone();
-        self.indexes.note_topic(&topic, false);
+        self.indexes.record_topic(&topic, false);
         for (number, state) in (0..).zip(&topic.partitions) {
-            self.indexes.note_partition(&topic, number, Some(state), None);
+            self.indexes.record_partition(&topic, number, Some(state), None);
         }
         if topic.name.contains('.') {
             self.dotted.remove_mut(&collision_key(&topic.name));
@@ -215,14 +215,14 @@ impl Topics {
     pub fn change(&mut self, id: TopicId, change: impl FnOnce(&mut Topic)) -> Option<()> {
         let topic = Arc::make_mut(self.by_id.get_mut(&id)?);
         change(topic);
-        self.indexes.note_topic(topic, true);
+        self.indexes.record_topic(topic, true);
         Some(())
     }
 
     /// Replaces a partition, or adds the next one.
     pub fn set_partition(&mut self, log: LogId, state: Partition) {
         let Some(topic) = self.by_id.get_mut(&log.topic) else { return };
-        self.indexes.note_partition(topic, log.partition, topic.partition(log.partition), Some(&state));
+        self.indexes.record_partition(topic, log.partition, topic.partition(log.partition), Some(&state));
         put_partition(topic, log.partition, state);
     }
 }
@@ -251,25 +251,25 @@ impl Used {
 
 /// The deleted topics that can be restored.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct KeptTopics {
-    by_id: SharedMap<TopicId, KeptTopic>,
+pub(super) struct SoftDeletedTopics {
+    by_id: SharedMap<TopicId, SoftDeletedTopic>,
     by_age: SharedSet<(Option<Timestamp>, Reverse<TopicId>)>,
     used: Used,
 }
 
-impl KeptTopics {
-    pub fn get(&self, id: TopicId) -> Option<&KeptTopic> {
+impl SoftDeletedTopics {
+    pub fn get(&self, id: TopicId) -> Option<&SoftDeletedTopic> {
         #[cfg(test)]
         VISITS.set(VISITS.get() + 1);
         self.by_id.get(&id)
     }
 
     /// In the order of their ids.
-    pub fn values(&self) -> impl Iterator<Item = &KeptTopic> {
+    pub fn values(&self) -> impl Iterator<Item = &SoftDeletedTopic> {
         self.by_id.values()
     }
 
-    pub fn oldest_first(&self) -> impl DoubleEndedIterator<Item = &KeptTopic> {
+    pub fn oldest_first(&self) -> impl DoubleEndedIterator<Item = &SoftDeletedTopic> {
         self.by_age.iter().filter_map(|(_, Reverse(id))| self.get(*id))
     }
 
@@ -282,26 +282,26 @@ impl KeptTopics {
     }
 
     /// Replaces the topic with the same id.
-    pub fn insert(&mut self, kept: KeptTopic) {
-        self.remove(kept.topic.id);
-        self.used = self.used.with(Used::of(&kept.topic, &kept.configs));
-        self.by_age.insert_mut((kept.topic.undo.deleted, Reverse(kept.topic.id)));
-        self.by_id.insert_mut(kept.topic.id, kept);
+    pub fn insert(&mut self, deleted: SoftDeletedTopic) {
+        self.remove(deleted.topic.id);
+        self.used = self.used.with(Used::of(&deleted.topic, &deleted.configs));
+        self.by_age.insert_mut((deleted.topic.undo.deleted, Reverse(deleted.topic.id)));
+        self.by_id.insert_mut(deleted.topic.id, deleted);
     }
 
-    pub fn remove(&mut self, id: TopicId) -> Option<KeptTopic> {
-        let kept = self.get(id)?.clone();
-        self.used = self.used.without(Used::of(&kept.topic, &kept.configs));
-        self.by_age.remove_mut(&(kept.topic.undo.deleted, Reverse(id)));
+    pub fn remove(&mut self, id: TopicId) -> Option<SoftDeletedTopic> {
+        let deleted = self.get(id)?.clone();
+        self.used = self.used.without(Used::of(&deleted.topic, &deleted.configs));
+        self.by_age.remove_mut(&(deleted.topic.undo.deleted, Reverse(id)));
         self.by_id.remove_mut(&id);
-        Some(kept)
+        Some(deleted)
     }
 
     /// Replaces a partition, or adds the next one.
     pub fn set_partition(&mut self, log: LogId, state: Partition) {
-        let Some(kept) = self.by_id.get_mut(&log.topic) else { return };
-        self.used.partitions += usize::from(kept.topic.partition(log.partition).is_none());
-        put_partition(&mut kept.topic, log.partition, state);
+        let Some(deleted) = self.by_id.get_mut(&log.topic) else { return };
+        self.used.partitions += usize::from(deleted.topic.partition(log.partition).is_none());
+        put_partition(&mut deleted.topic, log.partition, state);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Soft-deleted data, which stays so that the deletion of a topic, or a lower retention, can be undone.
 //!
-//! **A deleted topic** leaves the topics of the image and becomes a [`KeptTopic`]. No broker serves its partitions, but
+//! **A deleted topic** leaves the topics of the image and becomes a [`SoftDeletedTopic`]. No broker serves its partitions, but
 //! the controller still tracks which replicas have all their records.
 //!
 //! **A lower retention** is recorded with the former limits ([`Lowered`]). Records that only the new limits remove stay
@@ -40,7 +40,7 @@ pub struct Undo {
     pub deleted: Option<Timestamp>,
     pub lowered: Option<Lowered>,
     /// By partition. Has no empty values.
-    pub marks: BTreeMap<i32, Marks>,
+    pub state: BTreeMap<i32, UndoState>,
     pub outcomes: Arc<Outcomes>,
 }
 
@@ -55,7 +55,7 @@ pub struct Lowered {
 
 /// What the replicas of one partition must know.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Marks {
+pub struct UndoState {
     pub hidden: Option<Hidden>,
     /// All records of earlier leader epochs were written before the topic was deleted. Transactions that are open since
     /// then may have missed their markers, so the leader ends them by their [`Outcomes`].
@@ -74,7 +74,7 @@ pub struct Hidden {
 
 /// A deleted topic that can be restored.
 #[derive(Clone, Debug, PartialEq)]
-pub struct KeptTopic {
+pub struct SoftDeletedTopic {
     pub topic: Arc<Topic>,
     /// The configurations that were set for it.
     pub configs: Arc<BTreeMap<String, String>>,
@@ -113,7 +113,7 @@ pub struct UndoRecord {
     #[prost(message, optional, tag = "3")]
     pub lowered: Option<LoweredRecord>,
     #[prost(message, repeated, tag = "4")]
-    pub marks: Vec<MarksRecord>,
+    pub state: Vec<UndoStateRecord>,
     /// Waits for [`RELEASE_0_6`], and so does a record that changes a deleted topic.
     #[prost(message, optional, tag = "5")]
     pub outcomes: Option<OutcomesRecord>,
@@ -134,9 +134,9 @@ pub struct LoweredRecord {
     pub compacts: bool,
 }
 
-/// See [`Marks`].
+/// See [`UndoState`].
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct MarksRecord {
+pub struct UndoStateRecord {
     #[prost(int32, tag = "1")]
     pub partition: i32,
     #[prost(int64, optional, tag = "2")]
@@ -151,8 +151,8 @@ pub struct MarksRecord {
 }
 
 impl Undo {
-    pub fn marks_of(&self, partition: i32) -> Marks {
-        self.marks.get(&partition).copied().unwrap_or_default()
+    pub fn state_of(&self, partition: i32) -> UndoState {
+        self.state.get(&partition).copied().unwrap_or_default()
     }
 
     pub(super) fn to_record(&self, topic: TopicId) -> Record {
@@ -163,16 +163,16 @@ impl Undo {
             deletes: policy.delete,
             compacts: policy.compact,
         });
-        let marks = self.marks.iter().filter(|(_, marks)| **marks != Marks::default());
-        let marks = marks.map(|(partition, marks)| MarksRecord {
+        let state = self.state.iter().filter(|(_, state)| **state != UndoState::default());
+        let state = state.map(|(partition, state)| UndoStateRecord {
             partition: *partition,
-            hidden_below: marks.hidden.map(|hidden| hidden.below.0),
-            hidden_epoch: marks.hidden.map_or(0, |hidden| hidden.epoch.0),
-            restored_epoch: marks.restored.map(|epoch| epoch.0),
-            formerly_restored_epoch: marks.formerly_restored.map(|epoch| epoch.0),
+            hidden_below: state.hidden.map(|hidden| hidden.below.0),
+            hidden_epoch: state.hidden.map_or(0, |hidden| hidden.epoch.0),
+            restored_epoch: state.restored.map(|epoch| epoch.0),
+            formerly_restored_epoch: state.formerly_restored.map(|epoch| epoch.0),
         });
         let (deleted_ms, outcomes) = (self.deleted.map(|at| at.0), self.outcomes.to_record());
-        Record::Undo(UndoRecord { topic_id: topic.0.to_vec(), deleted_ms, lowered, marks: marks.collect(), outcomes })
+        Record::Undo(UndoRecord { topic_id: topic.0.to_vec(), deleted_ms, lowered, state: state.collect(), outcomes })
     }
 
     fn of_record(record: &UndoRecord) -> Self {
@@ -183,15 +183,15 @@ impl Undo {
                 policy: CleanupPolicy { delete: lowered.deletes, compact: lowered.compacts },
             },
         });
-        let marks = record.marks.iter().map(|marks| {
-            let epoch = LeaderEpoch(marks.hidden_epoch);
-            let hidden = marks.hidden_below.map(|below| Hidden { epoch, below: Offset(below) });
+        let state = record.state.iter().map(|state| {
+            let epoch = LeaderEpoch(state.hidden_epoch);
+            let hidden = state.hidden_below.map(|below| Hidden { epoch, below: Offset(below) });
             let [restored, formerly_restored] =
-                [marks.restored_epoch, marks.formerly_restored_epoch].map(|it| it.map(LeaderEpoch));
-            (marks.partition, Marks { hidden, restored, formerly_restored })
+                [state.restored_epoch, state.formerly_restored_epoch].map(|it| it.map(LeaderEpoch));
+            (state.partition, UndoState { hidden, restored, formerly_restored })
         });
         let outcomes = Arc::new(record.outcomes.as_ref().map(Outcomes::of_record).unwrap_or_default());
-        Self { deleted: record.deleted_ms.map(Timestamp), lowered, marks: marks.collect(), outcomes }
+        Self { deleted: record.deleted_ms.map(Timestamp), lowered, state: state.collect(), outcomes }
     }
 }
 
@@ -204,27 +204,27 @@ impl TopicConfig {
 
 impl Image {
     /// The deleted topics that can be restored.
-    pub fn kept_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
-        self.kept.values().map(|kept| &kept.topic)
+    pub fn soft_deleted_topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.soft_deleted.values().map(|soft_deleted| &soft_deleted.topic)
     }
 
-    pub fn kept_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.kept.get(id).map(|kept| &kept.topic)
+    pub fn soft_deleted_topic(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.soft_deleted.get(id).map(|soft_deleted| &soft_deleted.topic)
     }
 
     /// The offline logs of a broker, without those of deleted topics. Those matter only to a restore.
     pub fn failed_logs<'a>(&'a self, broker: &'a Broker) -> impl Iterator<Item = &'a LogId> {
-        broker.offline.iter().filter(|log| self.kept_topic(log.topic).is_none())
+        broker.offline.iter().filter(|log| self.soft_deleted_topic(log.topic).is_none())
     }
 
     /// A topic that exists or can be restored.
-    pub fn existing_or_kept(&self, id: TopicId) -> Option<&Arc<Topic>> {
-        self.topic_by_id(id).or_else(|| self.kept_topic(id))
+    pub fn existing_or_soft_deleted(&self, id: TopicId) -> Option<&Arc<Topic>> {
+        self.topic_by_id(id).or_else(|| self.soft_deleted_topic(id))
     }
 
     /// Everything that can be restored, in no particular order.
     pub fn restorable(&self) -> impl Iterator<Item = Restorable<'_>> {
-        self.kept_topics().chain(self.topics.lowered()).filter_map(|topic| {
+        self.soft_deleted_topics().chain(self.topics.lowered()).filter_map(|topic| {
             let since = topic.undo.deleted.or(topic.undo.lowered.map(|lowered| lowered.at))?;
             Some(Restorable { topic, since })
         })
@@ -241,7 +241,7 @@ impl Image {
         if self.feature_level(UNDO) == 0 {
             return Err(ApplyError::Malformed("the undo state of a topic, while chronik.undo is not finalized"));
         }
-        let was = self.existing_or_kept(id).ok_or_else(|| ApplyError::NoSuchTopic(id.to_string()))?.clone();
+        let was = self.existing_or_soft_deleted(id).ok_or_else(|| ApplyError::NoSuchTopic(id.to_string()))?.clone();
         let undo = Arc::new(Undo::of_record(record));
         let changed = |undo| Arc::new(Topic { undo, ..Topic::clone(&was) });
         let resource = ConfigResource::Topic(was.name.to_string());
@@ -255,7 +255,7 @@ impl Image {
                 self.mirrors_seen.remove_mut(&id);
                 let configs = self.configs.get(&resource).cloned().unwrap_or_default();
                 self.configs.remove_mut(&resource);
-                self.kept.insert(KeptTopic { topic: changed(undo), configs });
+                self.soft_deleted.insert(SoftDeletedTopic { topic: changed(undo), configs });
                 delta.changes.push(Change::TopicDeleted(was));
             }
             (Some(_), None) => {
@@ -263,9 +263,9 @@ impl Image {
                 if self.topic(&topic.name).is_some() {
                     return Err(ApplyError::TopicExists(topic.name.to_string()));
                 }
-                let kept = self.kept.remove(id);
-                if let Some(kept) = kept.filter(|kept| !kept.configs.is_empty()) {
-                    self.configs.insert_mut(resource, kept.configs);
+                let soft_deleted = self.soft_deleted.remove(id);
+                if let Some(soft_deleted) = soft_deleted.filter(|soft_deleted| !soft_deleted.configs.is_empty()) {
+                    self.configs.insert_mut(resource, soft_deleted.configs);
                 }
                 delta.changes.push(Change::TopicCreated(id));
                 let added = (0..).zip(&topic.partitions).map(|(partition, _)| partition);
@@ -274,8 +274,9 @@ impl Image {
                 self.topics.insert(topic);
             }
             (Some(_), Some(_)) if self.feature_level(RELEASE) >= RELEASE_0_6 => {
-                let configs = self.kept.get(id).map(|kept| kept.configs.clone()).unwrap_or_default();
-                self.kept.insert(KeptTopic { topic: changed(undo), configs });
+                let configs =
+                    self.soft_deleted.get(id).map(|soft_deleted| soft_deleted.configs.clone()).unwrap_or_default();
+                self.soft_deleted.insert(SoftDeletedTopic { topic: changed(undo), configs });
             }
             (Some(_), Some(_)) => return Err(ApplyError::NoSuchTopic(was.name.to_string())),
         }
@@ -283,13 +284,14 @@ impl Image {
     }
 
     /// Resolves the configurations of the deleted topics again, after a default has changed.
-    pub(super) fn refresh_kept_configs(&mut self) {
-        let changed = self.kept.values().filter_map(|kept| {
-            let config = Some(self.effective_config(&kept.configs)).filter(|config| *config != *kept.topic.config)?;
-            let topic = Arc::new(Topic { config: Arc::new(config), ..Topic::clone(&kept.topic) });
-            Some(KeptTopic { topic, configs: kept.configs.clone() })
+    pub(super) fn refresh_soft_deleted_configs(&mut self) {
+        let changed = self.soft_deleted.values().filter_map(|soft_deleted| {
+            let config = Some(self.effective_config(&soft_deleted.configs))
+                .filter(|config| *config != *soft_deleted.topic.config)?;
+            let topic = Arc::new(Topic { config: Arc::new(config), ..Topic::clone(&soft_deleted.topic) });
+            Some(SoftDeletedTopic { topic, configs: soft_deleted.configs.clone() })
         });
         let changed: Vec<_> = changed.collect();
-        changed.into_iter().for_each(|kept| self.kept.insert(kept));
+        changed.into_iter().for_each(|soft_deleted| self.soft_deleted.insert(soft_deleted));
     }
 }

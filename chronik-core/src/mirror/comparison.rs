@@ -71,7 +71,7 @@ pub struct Side {
 
 /// A partition with an offset in each cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct OffsetPair {
     pub partition: i32,
     pub here: i64,
     pub source: i64,
@@ -80,15 +80,15 @@ pub struct Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Difference {
     /// The copy starts later than its source.
-    StartsLater(Place),
+    StartsLater(OffsetPair),
     /// The same, in the words of the copier's last report.
     Reported(String),
     /// The source has deleted records that the retention here keeps. A return would delete them here.
-    SourceStartsLater(Place),
+    SourceStartsLater(OffsetPair),
     /// The source ends before an offset that was copied.
-    SourceIsShort(Place),
+    SourceIsShort(OffsetPair),
     /// The source ends after the last common offset, and the topic does not follow it.
-    SourceIsLong(Place),
+    SourceIsLong(OffsetPair),
     /// The numbers of partitions, if the source has added some.
     LacksPartitions {
         here: usize,
@@ -100,7 +100,7 @@ pub enum Difference {
     /// The group would skip records here.
     GroupAhead {
         group: String,
-        at: Place,
+        at: OffsetPair,
         author: Author,
     },
     /// After a failover, the group would skip new records.
@@ -118,7 +118,7 @@ pub enum Difference {
     /// A return would set the group back at the source.
     GroupAheadAtSource {
         group: String,
-        at: Place,
+        at: OffsetPair,
         author: Author,
     },
     /// After a switch, a failover, a return or `finish`, retention may delete records that the group has not read.
@@ -172,13 +172,13 @@ fn logs(Mirrored { mirror, seen, .. }: &Mirrored, here: &Side, source: &Side) ->
             (Some(known), Some(own)) => (*own, known.switch_offset),
             (Some(_), None) => continue,
         };
-        let starts = Place { partition, here: own.start, source: theirs.start };
+        let starts = OffsetPair { partition, here: own.start, source: theirs.start };
         if theirs.start < own.start.min(theirs.end) {
             found.push(Difference::StartsLater(starts));
         } else if state.keeps_way_back() && theirs.start.min(own.end) > own.start.max(own.expired) {
             found.push(Difference::SourceStartsLater(starts));
         }
-        let ends = Place { partition, here: switch_offset.map_or(own.end, |it| it.0), source: theirs.end };
+        let ends = OffsetPair { partition, here: switch_offset.map_or(own.end, |it| it.0), source: theirs.end };
         if ends.source < ends.here && (state.is_before_switch() || switch_offset.is_some()) {
             found.push(Difference::SourceIsShort(ends));
         } else if ends.source > ends.here && (matches!(state, State::Stopped | State::Switched) || state.is_final()) {
@@ -212,7 +212,7 @@ fn groups(state: State, here: &Side, source: &Side) -> Vec<Difference> {
             let next = match (offset(own), theirs.and_then(offset)) {
                 (None | Some((_, Author::Mirror)), Some((source, _))) => source,
                 (Some((here, author)), Some((source, _))) => {
-                    let at = Place { partition, here, source };
+                    let at = OffsetPair { partition, here, source };
                     if state.is_before_switch() && here > source {
                         found.push(Difference::GroupAhead { group: group(), at, author });
                     } else if state.keeps_way_back() && here < source {
@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn a_lag_is_no_difference_but_other_starts_and_ends_are() {
-        let at = |here, source| Place { partition: 0, here, source };
+        let at = |here, source| OffsetPair { partition: 0, here, source };
         assert_eq!(differences(State::Following, 0..5, 3..20), []);
         assert_eq!(differences(State::Stopped, 4..20, 3..5), [StartsLater(at(4, 3)), SourceIsShort(at(20, 5))]);
         assert_eq!(differences(State::Switched, 0..20, 2..10), []);

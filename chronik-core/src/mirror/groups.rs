@@ -15,12 +15,12 @@ const NO_EPOCH: i32 = -1;
 ///
 /// Kafka Streams decodes metadata as Base64, and old releases fail if it is not. These 36 characters are Base64, and their first
 /// byte, 114, is a version that Streams ignores.
-pub fn mark(offset: i64) -> String {
+pub fn offset_tag(offset: i64) -> String {
     format!("chronik/mirror/{offset:021}")
 }
 
-/// Whether this is the [`mark`] of the offset, or that of release 0.2.0.
-pub fn is_mark(metadata: &str, offset: i64) -> bool {
+/// Whether this is the [`offset_tag`] of the offset, or that of release 0.2.0.
+pub fn is_offset_tag(metadata: &str, offset: i64) -> bool {
     ["chronik/mirror/", "chronik.mirror="]
         .iter()
         .any(|form| metadata.strip_prefix(form).is_some_and(|it| it.parse() == Ok(offset)))
@@ -29,8 +29,8 @@ pub fn is_mark(metadata: &str, offset: i64) -> bool {
 /// The metadata for a copy at `offset` of the offset `source`. Metadata describes the group's state at its own offset only.
 pub fn metadata(way: Way, offset: i64, source: i64, of_source: &str) -> String {
     match way {
-        _ if offset == source && !of_source.is_empty() && !is_mark(of_source, source) => of_source.to_owned(),
-        Way::In => mark(offset),
+        _ if offset == source && !of_source.is_empty() && !is_offset_tag(of_source, source) => of_source.to_owned(),
+        Way::In => offset_tag(offset),
         Way::Back => String::new(),
     }
 }
@@ -58,7 +58,7 @@ pub struct Seen {
     pub local: Option<i64>,
     /// The high watermark.
     pub local_end: i64,
-    /// An offset that is known to be a copy: this process has last committed it or found it equal, or it has its [`mark`].
+    /// An offset that is known to be a copy: this process has last committed it or found it equal, or it has its [`offset_tag`].
     pub copied: Option<i64>,
     /// An equal offset must be committed again, so that it does not expire.
     pub is_due: bool,
@@ -132,11 +132,11 @@ mod tests {
     }
 
     #[test]
-    fn metadata_stays_with_its_offset_and_a_mark_stays_in_the_mirror() {
+    fn metadata_stays_with_its_offset_and_a_tag_stays_in_the_mirror() {
         assert_eq!([Way::In, Way::Back].map(|way| metadata(way, 7, 7, "state")), ["state", "state"]);
-        let mark = "chronik/mirror/000000000000000000007";
-        for (source, of_source) in [(7, ""), (9, "state"), (7, "chronik.mirror=7"), (7, mark)] {
-            assert_eq!([Way::In, Way::Back].map(|way| metadata(way, 7, source, of_source)), [mark, ""]);
+        let offset_tag = "chronik/mirror/000000000000000000007";
+        for (source, of_source) in [(7, ""), (9, "state"), (7, "chronik.mirror=7"), (7, offset_tag)] {
+            assert_eq!([Way::In, Way::Back].map(|way| metadata(way, 7, source, of_source)), [offset_tag, ""]);
         }
     }
 

@@ -246,20 +246,20 @@ mod tests {
         let mut checkpoint = Checkpoint { upto: Offset(12), high_watermark: Offset(9), ..Checkpoint::default() };
         let mut builder = Builder::new(Timestamp(5)).idempotent(ProducerId(3), 1, 40);
         builder.push(&RecordOut::default());
-        checkpoint.producers.note(&builder.build().header, None, Timestamp(9), Offset(9));
+        checkpoint.producers.record(&builder.build().header, None, Timestamp(9), Offset(9));
         for (producer, commits) in [(4, false), (5, true), (6, false)] {
             let mut builder = Builder::new(Timestamp(5)).idempotent(ProducerId(producer), 0, 0).transactional();
             builder.push(&RecordOut::default());
             let data = Header { base_offset: Offset(10 * producer), ..builder.build().header };
-            checkpoint.producers.note(&data, None, Timestamp(9), Offset(9));
+            checkpoint.producers.record(&data, None, Timestamp(9), Offset(9));
             let marker = EndMarker { commits, coordinator_epoch: 3 };
             let batch = marker.to_batch(ProducerId(producer), 1, Timestamp(9));
             let header = Header { base_offset: Offset(10 * producer + 1), ..batch.header };
-            checkpoint.producers.note(&header, Some(marker), Timestamp(9), Offset(9));
+            checkpoint.producers.record(&header, Some(marker), Timestamp(9), Offset(9));
             let next = Header { base_offset: Offset(10 * producer + 2), producer_epoch: 1, ..data };
-            checkpoint.producers.note(&next, None, Timestamp(9), Offset(9));
+            checkpoint.producers.record(&next, None, Timestamp(9), Offset(9));
         }
-        checkpoint.epochs.note(LeaderEpoch(2), Offset(0));
+        checkpoint.epochs.record(LeaderEpoch(2), Offset(0));
         checkpoint.removed_tombstones_end = Offset(7);
         let bytes = checkpoint.encode();
         assert_eq!(Checkpoint::decode(&bytes), Some(checkpoint));

@@ -15,7 +15,7 @@ impl Epochs {
     /// Builds the list from `(epoch, start offset)` pairs. Pairs that do not increase are dropped.
     pub fn from_starts(starts: impl IntoIterator<Item = (LeaderEpoch, Offset)>) -> Self {
         let mut epochs = Self::default();
-        starts.into_iter().for_each(|(epoch, start)| epochs.note(epoch, start));
+        starts.into_iter().for_each(|(epoch, start)| epochs.record(epoch, start));
         epochs
     }
 
@@ -30,13 +30,13 @@ impl Epochs {
     }
 
     /// Adds a batch of `epoch` that begins at `base`. Only the first batch of an epoch changes the list.
-    pub fn note(&mut self, epoch: LeaderEpoch, base: Offset) {
+    pub fn record(&mut self, epoch: LeaderEpoch, base: Offset) {
         if self.starts.last().is_none_or(|(last, start)| *last < epoch && *start < base) {
             self.starts.push((epoch, base));
         } else if self.starts.last().is_some_and(|(last, start)| *last < epoch && *start == base) {
             // The earlier epoch has no records left.
             self.starts.pop();
-            self.note(epoch, base);
+            self.record(epoch, base);
         }
         self.assert_increase(self.starts.len().saturating_sub(2));
     }
@@ -61,7 +61,7 @@ impl Epochs {
     #[must_use]
     pub fn with_leader(&self, epoch: LeaderEpoch, start: Offset) -> Self {
         let mut known = self.clone();
-        known.note(epoch, start);
+        known.record(epoch, start);
         known
     }
 

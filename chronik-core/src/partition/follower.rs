@@ -518,8 +518,8 @@ impl Follower {
             self.received_bytes += bytes;
             let at = self.log_end;
             self.log_end = header.next_offset();
-            self.producers.note(header, EndMarker::of(&batch), now.wall, self.high_watermark);
-            self.epochs.note(header.leader_epoch, at);
+            self.producers.record(header, EndMarker::of(&batch), now.wall, self.high_watermark);
+            self.epochs.record(header.leader_epoch, at);
             self.unwritten.push_back((self.log_end, bytes));
             self.unwritten_bytes += bytes;
             self.effects.push_back(Effect::Append { at, batch });

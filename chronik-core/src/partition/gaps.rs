@@ -44,7 +44,7 @@ fn is_after(sequence: i32, other: i32) -> bool {
 
 impl Gaps {
     /// Records that a batch has got a retriable error, and was not appended.
-    pub fn note_refused(&mut self, log: LogId, header: &Header, now: Monotonic) {
+    pub fn record_refused(&mut self, log: LogId, header: &Header, now: Monotonic) {
         if self.next_removal <= now {
             self.next_removal = now + REMOVE_EVERY;
             self.by_producer.retain(|_, gap| now < gap.until);
@@ -99,7 +99,7 @@ mod tests {
     }
 
     fn refuse(gaps: &mut Gaps, sequence: i32) {
-        gaps.note_refused(LOG, &header(0, sequence), START);
+        gaps.record_refused(LOG, &header(0, sequence), START);
     }
 
     fn retries<const N: usize>(gaps: &mut Gaps, last: i32, sequences: [i32; N]) -> [bool; N] {
@@ -144,7 +144,7 @@ mod tests {
         let mut gaps = Gaps::default();
         refuse(&mut gaps, 5);
         assert!(!gaps.grant_retry(LOG, &header(1, 6), -1, START));
-        gaps.note_refused(LOG, &header(1, 0), START);
+        gaps.record_refused(LOG, &header(1, 0), START);
         refuse(&mut gaps, 5);
         assert!(!gaps.grant_retry(LogId { partition: 1, ..LOG }, &header(1, 1), -1, START));
         assert!(!gaps.grant_retry(LOG, &header(1, 1), -1, START + REMEMBERED_FOR));
@@ -156,10 +156,10 @@ mod tests {
         let mut gaps = Gaps::default();
         let header = header(0, 0);
         for partition in (0..).take(GAPS_MAX + 1) {
-            gaps.note_refused(LogId { partition, ..LOG }, &header, START);
+            gaps.record_refused(LogId { partition, ..LOG }, &header, START);
         }
         assert_eq!(gaps.by_producer.len(), GAPS_MAX);
-        gaps.note_refused(LOG, &header, START + REMEMBERED_FOR);
+        gaps.record_refused(LOG, &header, START + REMEMBERED_FOR);
         assert_eq!(gaps.by_producer.len(), 1);
     }
 }

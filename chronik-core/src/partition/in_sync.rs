@@ -12,7 +12,7 @@ pub enum InSyncCause {
     #[error("it has not replicated from the leader for longer than replication.replica_lag_max_ms")]
     Detached,
     #[error("its broker has no room for records")]
-    NoRoom,
+    NoSpace,
     #[error("its broker has no replication connection to the leader's")]
     Unreachable,
     #[error("the broker is fenced: the controller receives no heartbeats from it")]

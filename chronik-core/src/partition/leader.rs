@@ -372,11 +372,11 @@ impl<K> Leader<K> {
         self.log_end = header.next_offset();
         self.replicas.ordered(header.size_bytes() as u64);
         let marker = EndMarker::read(&header, &stamped.records);
-        self.producers.note(&header, marker, now, self.high_watermark);
+        self.producers.record(&header, marker, now, self.high_watermark);
         if header.attributes.is_transactional() {
             self.verifications.appended(&header);
         }
-        self.epochs.note(header.leader_epoch, header.base_offset);
+        self.epochs.record(header.leader_epoch, header.base_offset);
         self.assert_ordered(&header);
     }
 
@@ -602,7 +602,7 @@ impl<K> Leader<K> {
     pub fn wanted_in_sync(
         &mut self,
         now: Monotonic,
-        hindered: &BTreeSet<NodeId>,
+        blocked: &BTreeSet<NodeId>,
         may_join: impl Fn(NodeId) -> bool,
     ) -> Option<BTreeSet<NodeId>> {
         if self.failed {
@@ -616,12 +616,12 @@ impl<K> Leader<K> {
             high_watermark: self.high_watermark,
             removed_tombstones_end: self.removed_tombstones_end,
         };
-        self.replicas.wanted_in_sync(now, log, self.durability, hindered, may_join)
+        self.replicas.wanted_in_sync(now, log, self.durability, blocked, may_join)
     }
 
     /// Creates the request for a new in-sync set. From now on the high watermark waits for both sets.
-    pub fn ask(&mut self, wanted: BTreeSet<NodeId>, hindered: &BTreeSet<NodeId>) -> InSyncRequest {
-        self.replicas.ask(wanted, hindered)
+    pub fn ask(&mut self, wanted: BTreeSet<NodeId>, blocked: &BTreeSet<NodeId>) -> InSyncRequest {
+        self.replicas.ask(wanted, blocked)
     }
 
     /// See [`crate::driver::PartitionDriver::next_synced_request`].

@@ -131,7 +131,7 @@ pub struct MarkerRequest {
 }
 
 impl Producers {
-    /// Decides whether the batch may be appended. Changes nothing; [`Producers::note`] records appended batches.
+    /// Decides whether the batch may be appended. Changes nothing; [`Producers::record`] records appended batches.
     pub fn check_sequence(&self, header: &Header) -> Result<Verdict, Refused> {
         if !header.is_idempotent() {
             return Ok(Verdict::New);
@@ -224,7 +224,7 @@ impl Producers {
 
     /// Adds a batch to its producer's state, after it was appended or when it is read from the log. `marker` is the
     /// content of a transaction marker. Records below the high watermark are never truncated.
-    pub fn note(&mut self, header: &Header, marker: Option<EndMarker>, seen: Timestamp, high_watermark: Offset) {
+    pub fn record(&mut self, header: &Header, marker: Option<EndMarker>, seen: Timestamp, high_watermark: Offset) {
         if !header.is_idempotent() {
             if header.records_count == 0 {
                 self.deleted.last_filler = Some(header.base_offset);
@@ -294,11 +294,17 @@ impl Producers {
         producer.prune_batches(high_watermark);
     }
 
-    /// Like [`Producers::note`], for batches that may already be included.
-    pub fn note_again(&mut self, header: &Header, marker: Option<EndMarker>, seen: Timestamp, high_watermark: Offset) {
+    /// Like [`Producers::record`], for batches that may already be included.
+    pub fn record_again(
+        &mut self,
+        header: &Header,
+        marker: Option<EndMarker>,
+        seen: Timestamp,
+        high_watermark: Offset,
+    ) {
         let latest = self.by_id.get(&header.producer_id).and_then(|known| known.batches.back());
         if latest.is_none_or(|latest| latest.last_offset < header.base_offset) {
-            self.note(header, marker, seen, high_watermark);
+            self.record(header, marker, seen, high_watermark);
         }
     }
 
@@ -318,13 +324,13 @@ impl Producers {
     }
 
     /// Records the start of the log, before its batches are added.
-    pub(super) fn note_log_start(&mut self, start: Offset) {
+    pub(super) fn record_log_start(&mut self, start: Offset) {
         self.deleted.has_prefix = start > Offset::ZERO;
     }
 
     /// The records below `start` were deleted.
     pub fn trimmed(&mut self, start: Offset) {
-        self.note_log_start(start);
+        self.record_log_start(start);
         self.transactions.aborted.truncate_prefix(start);
         // The source of a mirror may have deleted the marker of a transaction with its records, before the marker was copied.
         // No coordinator repeats it here. If the transaction is still open at the source, its next batch begins it again.

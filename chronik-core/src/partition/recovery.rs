@@ -2,12 +2,11 @@
 //! log if there is no valid checkpoint.
 
 use super::checkpoint::Checkpoint;
-use crate::batch::Batch;
-use crate::batch::{EndMarker, Header};
+use crate::batch::{Batch, EndMarker, Header};
 use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Timestamp;
 use crate::wal::LogState;
-use crate::wal::repair::{Damage, Remains};
+use crate::wal::repair::{CorruptData, Damage};
 
 /// A partition whose log is being read.
 #[derive(Debug)]
@@ -29,7 +28,7 @@ impl Recovering {
         let mut state = saved.clone().unwrap_or_default().cut(log.end);
         let replacement = saved.is_some_and(|saved| saved != state).then(|| state.clone());
         state.upto = state.upto.max(log.start);
-        state.producers.note_log_start(log.start);
+        state.producers.record_log_start(log.start);
         let saved_at = state.producers.iter().map(|(_, producer)| producer.last_seen).max();
         Self { state, replacement, log, replayed_bytes: 0, saved_at }
     }
@@ -58,8 +57,8 @@ impl Recovering {
         }
         // The broker's time of the append is not stored. [`Recovering::finish`] lowers this one to the present.
         let high_watermark = self.state.high_watermark;
-        self.state.producers.note_again(header, marker, Timestamp(i64::MAX), high_watermark);
-        self.state.epochs.note(header.leader_epoch, header.base_offset);
+        self.state.producers.record_again(header, marker, Timestamp(i64::MAX), high_watermark);
+        self.state.epochs.record(header.leader_epoch, header.base_offset);
         self.state.upto = header.next_offset();
         self.replayed_bytes += header.size_bytes() as u64;
     }
@@ -80,7 +79,7 @@ impl Recovering {
         match crate::partition::recovery::data_header(damage) {
             // It may begin a transaction, which must be known if the batch is repaired.
             Some(header) if header.attributes.is_transactional() => {
-                self.state.producers.note_again(&header, None, Timestamp(i64::MAX), self.state.high_watermark);
+                self.state.producers.record_again(&header, None, Timestamp(i64::MAX), self.state.high_watermark);
             }
             None if !is_blind || self.state.producers.transactions().any_open() => return false,
             _ => {}
@@ -133,7 +132,7 @@ impl Recovered {
 
 /// The header of a damaged batch, if it fits the batch's position and size, and the batch cannot be a marker.
 pub(crate) fn data_header(damage: &Damage) -> Option<Header> {
-    let Remains::Run { bytes, .. } = &damage.remains else { return None };
+    let CorruptData::Run { bytes, .. } = &damage.corrupt_data else { return None };
     let header = Header::parse_beginning(bytes).ok()?;
     let marker =
         EndMarker { commits: true, coordinator_epoch: 0 }.to_batch(header.producer_id, 0, header.max_timestamp);
@@ -196,8 +195,8 @@ mod tests {
     #[test]
     fn producers_keep_the_idle_times_that_they_had_at_the_checkpoint() {
         let mut saved = Checkpoint { upto: Offset(2), ..Checkpoint::default() };
-        saved.producers.note_again(&header(0, 0), None, Timestamp(100), Offset::ZERO);
-        saved.producers.note_again(&header(1, 1), None, Timestamp(400), Offset::ZERO);
+        saved.producers.record_again(&header(0, 0), None, Timestamp(100), Offset::ZERO);
+        saved.producers.record_again(&header(1, 1), None, Timestamp(400), Offset::ZERO);
         for (now, expected) in [(1_000, [700, 1_000, 1_000]), (200, [100, 200, 200])] {
             let mut recovering = Recovering::new(log(3), Some(&saved.encode()));
             recovering.replay_parts(&header(2, 2), None);

@@ -19,7 +19,7 @@ use std::ops::Range;
 
 /// In the data directory, and in the folder `logs` of each further disk.
 pub const DIRECTORY: &str = "removed-records";
-/// The bytes that a node keeps on disks without [ample free space](has_room_to_spare). Nothing deletes them by itself.
+/// The bytes that a node keeps on disks without [ample free space](has_ample_space). Nothing deletes them by itself.
 pub const NODE_BYTES_MAX: u64 = 1 << 30;
 /// The bytes that it keeps of one partition, so that a long log leaves space for the others.
 pub const PARTITION_BYTES_MAX: u64 = NODE_BYTES_MAX / 4;
@@ -32,7 +32,7 @@ const MAGIC: [u8; 4] = *b"CKRM";
 const FORMAT: u32 = 1;
 
 /// Whether a fifth of a disk, given by its total and its free bytes, stays free after this file. No limit of bytes applies then.
-pub fn has_room_to_spare((total, free): (u64, u64), bytes: u64) -> bool {
+pub fn has_ample_space((total, free): (u64, u64), bytes: u64) -> bool {
     free.saturating_sub(bytes) >= total.div_ceil(5).max(1)
 }
 

@@ -17,7 +17,7 @@
 //! (`Replicas::update_caught_up`). Otherwise the first record after an idle period, or a briefly interrupted session,
 //! would look like a lag as long as the idle period. Time in which the leader's process did not run is not counted.
 //!
-//! **Hindered followers leave earlier,** after [`LAG_MAX_IF_HINDERED`], and do not join: those that are known to have
+//! **Hindered followers leave earlier,** after [`LAG_MAX_IF_BLOCKED`], and do not join: those that are known to have
 //! no space for records, or no connection to the leader. Acknowledgements would wait for them in vain.
 //!
 //! **The leader requests only followers that the controller would accept** (KIP-841). A fenced broker may still replicate. The
@@ -45,7 +45,7 @@ use std::time::Duration;
 const CHECK_GAP_MAX: Duration = Duration::from_millis(500);
 
 /// How long a hindered in-sync replica may lack records. One that can still write what it gets stays in sync.
-const LAG_MAX_IF_HINDERED: Duration = Duration::from_millis(500);
+const LAG_MAX_IF_BLOCKED: Duration = Duration::from_millis(500);
 
 /// A follower is late when it has lagged for this part of the time that it may. The rest is for catching up over the link.
 const LATE_AFTER_PART: u32 = 3;
@@ -84,8 +84,8 @@ struct Replica {
     reported: Option<(Monotonic, Offset)>,
     /// See [`LATE_AFTER_PART`]. As of the last check.
     is_late: bool,
-    /// As of the last check. The store would take longer than [`LAG_MAX_IF_HINDERED`] allows.
-    is_hindered: bool,
+    /// As of the last check. The store would take longer than [`LAG_MAX_IF_BLOCKED`] allows.
+    is_blocked: bool,
     /// When `written_end` last increased.
     advanced_at: Monotonic,
     /// It has reported progress since it was last in sync.
@@ -195,7 +195,7 @@ impl Replicas {
                 caught_up_at: now,
                 reported: None,
                 is_late: false,
-                is_hindered: false,
+                is_blocked: false,
                 advanced_at: now,
                 is_copying: false,
                 removed_since_empty: None,
@@ -338,7 +338,7 @@ impl Replicas {
     }
 
     pub(crate) fn is_late(&self, node: NodeId) -> bool {
-        self.followers.get(&node).is_some_and(|replica| replica.is_late || replica.is_hindered)
+        self.followers.get(&node).is_some_and(|replica| replica.is_late || replica.is_blocked)
     }
 
     /// The session with a follower ended.
@@ -459,7 +459,7 @@ impl Replicas {
         // Over the link, each later check may find the replicas settled, too.
         for replica in self.followers.values_mut() {
             replica.is_late = false;
-            replica.is_hindered = false;
+            replica.is_blocked = false;
         }
     }
 
@@ -478,14 +478,14 @@ impl Replicas {
     }
 
     /// The shorter limit of a newly hindered follower does not count the time that its records have spent in the store.
-    fn update_hindered(&mut self, now: Monotonic, hindered: &BTreeSet<NodeId>) {
+    fn update_blocked(&mut self, now: Monotonic, blocked: &BTreeSet<NodeId>) {
         for (node, replica) in &mut self.followers {
-            let is_hindered = hindered.contains(node);
+            let is_blocked = blocked.contains(node);
             let is_via_store = replica.stream.as_ref().is_some_and(Stream::is_via_store);
-            if is_hindered && is_via_store && !replica.is_hindered && !replica.is_late {
+            if is_blocked && is_via_store && !replica.is_blocked && !replica.is_late {
                 replica.caught_up_at = now;
             }
-            replica.is_hindered = is_hindered;
+            replica.is_blocked = is_blocked;
         }
     }
 
@@ -497,22 +497,22 @@ impl Replicas {
         now: Monotonic,
         log: LeaderLog<'_>,
         durability: Durability,
-        hindered: &BTreeSet<NodeId>,
+        blocked: &BTreeSet<NodeId>,
         may_join: impl Fn(NodeId) -> bool,
     ) -> Option<BTreeSet<NodeId>> {
         self.update_caught_up(now, log.end);
-        self.update_hindered(now, hindered);
+        self.update_blocked(now, blocked);
         if self.asked.is_some() {
             return None;
         }
         let belongs = |node: &NodeId, replica: &Replica| {
-            let is_hindered = hindered.contains(node);
+            let is_blocked = blocked.contains(node);
             if self.in_sync.contains(node) {
-                let lag_max = if is_hindered { self.lag_max.min(LAG_MAX_IF_HINDERED) } else { self.lag_max };
+                let lag_max = if is_blocked { self.lag_max.min(LAG_MAX_IF_BLOCKED) } else { self.lag_max };
                 now.0.saturating_sub(replica.caught_up_at.0) <= lag_max
             } else {
                 let is_complete = replica.end(durability) >= log.high_watermark.max(self.epoch_start);
-                replica.stream.is_some() && is_complete && !is_hindered && may_join(*node)
+                replica.stream.is_some() && is_complete && !is_blocked && may_join(*node)
             }
         };
         let followers = self.followers.iter().filter(|(node, replica)| belongs(node, replica)).map(|(node, _)| *node);
@@ -529,14 +529,14 @@ impl Replicas {
     }
 
     /// Creates the request for a new in-sync set. From now on the high watermark waits for both sets.
-    pub fn ask(&mut self, wanted: BTreeSet<NodeId>, hindered: &BTreeSet<NodeId>) -> InSyncRequest {
+    pub fn ask(&mut self, wanted: BTreeSet<NodeId>, blocked: &BTreeSet<NodeId>) -> InSyncRequest {
         debug_assert_eq!(self.asked, None, "the request for {wanted:?} replaces an open one");
         (self.asked, self.asked_as_synced) = (Some(wanted.clone()), false);
         let joins = wanted.difference(&self.in_sync).map(|node| (*node, true, InSyncCause::CaughtUp));
         let leaves = self.in_sync.difference(&wanted).map(|node| {
             let streams = self.followers.get(node).is_some_and(|replica| replica.stream.is_some());
-            let cause = match (hindered.contains(node), streams) {
-                (true, true) => InSyncCause::NoRoom,
+            let cause = match (blocked.contains(node), streams) {
+                (true, true) => InSyncCause::NoSpace,
                 (true, false) => InSyncCause::Unreachable,
                 (false, true) => InSyncCause::Lags,
                 (false, false) => InSyncCause::Detached,

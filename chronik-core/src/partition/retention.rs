@@ -115,40 +115,40 @@ impl Rolling {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppendTimes {
     /// The log's end at certain times; both increase.
-    notes: VecDeque<(Timestamp, Offset)>,
+    samples: VecDeque<(Timestamp, Offset)>,
 }
 
 impl AppendTimes {
     /// Uses 1 KiB per log. When all entries are used, every second one is removed. The later of two entries is kept, so
     /// no record seems older than it is.
-    const NOTES_MAX: usize = 64;
+    const SAMPLES_MAX: usize = 64;
 
-    pub fn note(&mut self, now: Timestamp, end: Offset) {
-        while self.notes.back().is_some_and(|(at, noted)| *noted > end || *at > now) {
-            self.notes.pop_back();
+    pub fn record(&mut self, now: Timestamp, end: Offset) {
+        while self.samples.back().is_some_and(|(at, sampled_end)| *sampled_end > end || *at > now) {
+            self.samples.pop_back();
         }
         // The first time at which the log had this end is the most accurate.
-        if self.notes.back().is_some_and(|(_, noted)| *noted == end) {
+        if self.samples.back().is_some_and(|(_, sampled_end)| *sampled_end == end) {
             return;
         }
-        if self.notes.len() == Self::NOTES_MAX {
-            let mut place = 0;
-            self.notes.retain(|_| {
-                place += 1;
-                place % 2 == 0
+        if self.samples.len() == Self::SAMPLES_MAX {
+            let mut index = 0;
+            self.samples.retain(|_| {
+                index += 1;
+                index % 2 == 0
             });
         }
-        self.notes.push_back((now, end));
+        self.samples.push_back((now, end));
     }
 
     /// The time by which everything below `end` had been appended; `None` if unknown.
     pub fn all_below(&self, end: Offset) -> Option<Timestamp> {
-        self.notes.iter().find(|(_, noted)| *noted >= end).map(|(at, _)| *at)
+        self.samples.iter().find(|(_, sampled_end)| *sampled_end >= end).map(|(at, _)| *at)
     }
 
     /// An offset below which everything had been appended before `time`.
     pub fn end_before(&self, time: Timestamp) -> Option<Offset> {
-        self.notes.iter().rev().find(|(at, _)| *at < time).map(|(_, end)| *end)
+        self.samples.iter().rev().find(|(at, _)| *at < time).map(|(_, end)| *end)
     }
 }
 
@@ -251,20 +251,20 @@ mod tests {
         assert_eq!((times.all_below(Offset(0)), times.end_before(Timestamp(9))), (None, None));
         // One record per tick.
         for tick in 1..=10_000 {
-            times.note(Timestamp(tick), Offset(tick));
-            times.note(Timestamp(tick), Offset(tick));
+            times.record(Timestamp(tick), Offset(tick));
+            times.record(Timestamp(tick), Offset(tick));
         }
-        assert!(times.notes.len() <= AppendTimes::NOTES_MAX);
+        assert!(times.samples.len() <= AppendTimes::SAMPLES_MAX);
         for tick in 1..=10_000 {
             assert!(times.all_below(Offset(tick)).is_some_and(|at| at >= Timestamp(tick)), "{tick}");
             assert!(times.end_before(Timestamp(tick)).is_none_or(|end| end < Offset(tick)), "{tick}");
         }
         assert_eq!(times.all_below(Offset(10_000)), Some(Timestamp(10_000)));
-        times.note(Timestamp(20_000), Offset(10_000));
+        times.record(Timestamp(20_000), Offset(10_000));
         assert_eq!(times.all_below(Offset(10_000)), Some(Timestamp(10_000)), "the earliest time with this end is kept");
         // The log was truncated and appended to again.
-        times.note(Timestamp(20_000), Offset(50));
-        times.note(Timestamp(20_001), Offset(60));
+        times.record(Timestamp(20_000), Offset(50));
+        times.record(Timestamp(20_001), Offset(60));
         assert_eq!(times.all_below(Offset(55)), Some(Timestamp(20_001)));
     }
 }

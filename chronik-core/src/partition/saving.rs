@@ -46,7 +46,7 @@ impl Unsaved {
         self.bytes
     }
 
-    pub fn note(&mut self, bytes: u64, now: Monotonic) {
+    pub fn record(&mut self, bytes: u64, now: Monotonic) {
         if std::mem::replace(&mut self.bytes, bytes) != bytes {
             self.changed_at = now;
         }
@@ -80,7 +80,7 @@ mod tests {
             let now = Monotonic(Duration::from_secs(second));
             for log in &mut all {
                 let before = log.bytes();
-                log.note(before + if second % every_s == 0 { bytes } else { 0 }, now);
+                log.record(before + if second % every_s == 0 { bytes } else { 0 }, now);
                 if log.due_at(total).is_some_and(|at| at <= now) {
                     log.saved(now);
                     saved += 1;

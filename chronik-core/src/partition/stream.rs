@@ -8,8 +8,8 @@
 //!
 //! **Small appends are combined.** Each message costs the follower a write, a sync and an answer, whatever its size. So
 //! while no producer waits for replicas, only one small message per stream is in transit. Records appended in the
-//! meantime are sent when the follower has answered, when there are enough of them (`GATHER_BYTES`), or after
-//! `GATHER_MAX`.
+//! meantime are sent when the follower has answered, when there are enough of them (`COALESCE_BYTES`), or after
+//! `COALESCE_WAIT_MAX`.
 
 use super::overdraft::Overdraft;
 use crate::ids::Offset;
@@ -23,11 +23,11 @@ pub(super) const BOUNDS_ONLY_INTERVAL: Duration = Duration::from_millis(5);
 
 /// This many bytes of records are sent without waiting for more, because the cost of a message is then small in
 /// comparison.
-pub(super) const GATHER_BYTES: u64 = 16 << 10;
+pub(super) const COALESCE_BYTES: u64 = 16 << 10;
 
 /// Maximum time that records wait for a follower's answer. For distant followers, several messages in transit are
 /// better than delayed records.
-pub(super) const GATHER_MAX: Duration = Duration::from_millis(2);
+pub(super) const COALESCE_WAIT_MAX: Duration = Duration::from_millis(2);
 
 /// The overdraft of a stream through the object store: 100 MB/s if records take 0.35 s. It is fixed, because a producer with acks=1
 /// would leave the follower behind while it grows. On the leader, its memory for such records bounds the sum. On the follower,
@@ -118,13 +118,13 @@ impl Stream {
 
     /// A size for the next read that holds all unsent records, also in an engine that counts its own framing.
     pub(super) fn read_bytes(&self) -> u64 {
-        self.unsent_bytes.saturating_mul(2).max(GATHER_BYTES)
+        self.unsent_bytes.saturating_mul(2).max(COALESCE_BYTES)
     }
 
     /// What must be sent now: records, or updated bounds. `None` if everything was sent, or if it must be sent later
     /// ([`Stream::due_at`]). `held_until` is `None` if the follower may not be throttled.
     pub fn due(&self, now: Monotonic, source: Source, held_until: Option<Monotonic>) -> Option<Due> {
-        if self.gather_until(source).is_some_and(|until| until > now) {
+        if self.coalesce_until(source).is_some_and(|until| until > now) {
             // The bounds will be sent with the records.
             return None;
         }
@@ -138,10 +138,10 @@ impl Stream {
     pub fn due_at(&self, source: Source, held_until: Option<Monotonic>) -> Option<Monotonic> {
         let bounds_due = (self.sent_bounds != source.bounds).then(|| self.next_bounds_at());
         let held = held_until.filter(|_| self.credit_for(source.log_end) > 0);
-        match self.gather_until(source) {
+        match self.coalesce_until(source) {
             // Records are sent then, unless the follower is throttled.
             Some(until) if held.is_none() => Some(until),
-            gathers => bounds_due.into_iter().chain(held).min().map(|at| gathers.map_or(at, |until| at.max(until))),
+            coalesces => bounds_due.into_iter().chain(held).min().map(|at| coalesces.map_or(at, |until| at.max(until))),
         }
     }
 
@@ -189,10 +189,10 @@ impl Stream {
     }
 
     /// Until when small appends wait to be combined; `None` if they do not wait.
-    fn gather_until(&self, source: Source) -> Option<Monotonic> {
-        let little = self.unsent_bytes < GATHER_BYTES && !source.is_awaited;
-        let gathers = little && self.answered < self.next && self.credit_for(source.log_end) > 0;
-        gathers.then(|| self.records_sent_at + GATHER_MAX)
+    fn coalesce_until(&self, source: Source) -> Option<Monotonic> {
+        let little = self.unsent_bytes < COALESCE_BYTES && !source.is_awaited;
+        let coalesces = little && self.answered < self.next && self.credit_for(source.log_end) > 0;
+        coalesces.then(|| self.records_sent_at + COALESCE_WAIT_MAX)
     }
 
     /// The earliest time at which bounds may be sent without records.

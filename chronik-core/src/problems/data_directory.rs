@@ -3,9 +3,10 @@
 use super::remedy::Defect;
 use super::{Kind, Problem, Remedy};
 use crate::ids::NodeId;
-use crate::vitals::data_directory::Fault;
+use crate::outlier::data_directory::Fault;
 
-const MAKE_ROOM: &str = "Free up space on that file system: enlarge it, or move other files away. It may also lack inodes.";
+const MAKE_ROOM: &str =
+    "Free up space on that file system: enlarge it, or move other files away. It may also lack inodes.";
 
 pub(super) fn problem(node: NodeId, path: &str, fault: &Fault) -> Problem {
     let (state, remedies) = match fault {

@@ -7,8 +7,7 @@ use crate::ids::NodeId;
 
 const MAKE_ROOM: &str = "Free up space: enlarge the disk, or add one to storage.disks. The node moves replicas to its other disks \
     if they have space, unless cluster.rebalance is off. The manual's page on troubleshooting has further ways.";
-const MAKE_ROOM_BESIDE_ORDERS: &str =
-    "Or enlarge the disk. The manual's page on troubleshooting has further ways.";
+const MAKE_ROOM_BESIDE_ORDERS: &str = "Or enlarge the disk. The manual's page on troubleshooting has further ways.";
 
 /// One disk of this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,17 +44,17 @@ impl DiskFacts {
     }
 
     /// Why it takes no new replicas. A lack of space is another problem.
-    pub fn lack_besides_room(&self) -> Option<&Lack> {
-        self.lack.as_ref().filter(|lack| **lack != Lack::Room)
+    pub fn lack_besides_space(&self) -> Option<&Lack> {
+        self.lack.as_ref().filter(|lack| **lack != Lack::Space)
     }
 
     /// Whether its replicas refuse records, or would.
-    pub fn lacks_room(&self) -> bool {
-        self.is_full || self.lack == Some(Lack::Room)
+    pub fn lacks_space(&self) -> bool {
+        self.is_full || self.lack == Some(Lack::Space)
     }
 
     /// A problem with the free space on the disk.
-    fn needs_room(&self, node: NodeId, kind: Kind, mut what: String) -> Problem {
+    fn needs_space(&self, node: NodeId, kind: Kind, mut what: String) -> Problem {
         let mut remedies = Vec::new();
         if self.ordered > 0 {
             what += &format!(
@@ -80,15 +79,15 @@ impl DiskFacts {
             let what = format!("The {disk} was forgotten, and may have records of partitions without a leader.");
             let remedy = Remedy::ReplaceDisk { node, path: self.path.clone(), gives_up: false, keeps_logs: true };
             found.push(Problem::with_remedies(Kind::DiskOffline, true, what, [remedy]));
-        } else if self.lacks_room() {
+        } else if self.lacks_space() {
             let effect = if self.replicas > 0 { "its replicas accept no records" } else { "it takes no replicas" };
             let what = format!("The {disk} is full: {effect}.");
-            found.push(self.needs_room(node, Kind::DiskFull, what));
+            found.push(self.needs_space(node, Kind::DiskFull, what));
         } else if self.device.is_some_and(|(total, free)| (free as f64) < total as f64 * FREE_SHARE_MIN) {
             let what = format!("Less than a tenth of the {disk} is free.");
-            found.push(self.needs_room(node, Kind::DiskNearlyFull, what));
+            found.push(self.needs_space(node, Kind::DiskNearlyFull, what));
         }
-        if let Some(lack) = self.lack_besides_room() {
+        if let Some(lack) = self.lack_besides_space() {
             let what = format!("The {disk} takes no new replicas: {}.", lack.to_string().trim_end_matches('.'));
             let remedy = Remedy::MakeDiskUsable { node };
             found.push(Problem::with_remedies(Kind::DiskTakesNoReplicas, false, what, [remedy]));
@@ -144,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_without_room_names_the_orders_that_hold_its_replicas() {
+    fn a_disk_without_space_names_the_orders_that_hold_its_replicas() {
         let drain = Remedy::DrainDisk { node: NodeId(3), path: online().path };
         for disk in [DiskFacts { is_full: true, ..online() }, DiskFacts { device: Some((100, 9)), ..online() }] {
             assert!(!disk.problems(NodeId(3))[0].remedies.contains(&drain));
@@ -166,8 +165,8 @@ mod tests {
             (absent.clone(), Some((Kind::DiskOffline, true))),
             (DiskFacts { replicas: 0, ..absent }, Some((Kind::DiskOffline, false))),
             (DiskFacts { is_full: true, device: Some((100, 0)), ..online() }, Some((Kind::DiskFull, true))),
-            (DiskFacts { lack: Some(Lack::Room), ..online() }, Some((Kind::DiskFull, true))),
-            (DiskFacts { lack: Some(Lack::Room), replicas: 0, ..online() }, Some((Kind::DiskFull, false))),
+            (DiskFacts { lack: Some(Lack::Space), ..online() }, Some((Kind::DiskFull, true))),
+            (DiskFacts { lack: Some(Lack::Space), replicas: 0, ..online() }, Some((Kind::DiskFull, false))),
             (DiskFacts { lack: Some(Lack::Inodes), ..online() }, Some((Kind::DiskTakesNoReplicas, false))),
             (DiskFacts { device: Some((100, 9)), ..online() }, Some((Kind::DiskNearlyFull, false))),
             (DiskFacts { drain_waits: Some("no room".into()), ..online() }, Some((Kind::DiskDrainWaits, false))),

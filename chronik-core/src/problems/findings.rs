@@ -3,18 +3,18 @@
 use super::coordinators::{self, AbortedTransaction, HangingTransaction, MissingTopic};
 use super::data_directory;
 use super::disks::DiskFacts;
+use super::quarantine::{self, QuarantinedLogReport};
 use super::queues::{DeletedJobs, LostLetters, MissingState, WaitingLetters};
-use super::remains::{self, KeptRemains};
 use super::remedy::{self, Defect, Needed};
 use super::tasks::FailingTask;
 use super::{Kind, Problem, Remedy};
 use crate::copies::loss::PartitionLoss;
 use crate::ids::{LogId, NodeId, Offset};
+use crate::outlier::clock::{Trouble, roughly};
+use crate::outlier::data_directory::Fault;
 use crate::repair::choice::Unrepaired;
 use crate::repair::in_words;
 use crate::share::waits::WaitingPartition;
-use crate::vitals::clock::{Trouble, roughly};
-use crate::vitals::data_directory::Fault;
 use crate::words::shell_quoted;
 use std::ops::Range;
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Unrepaired {
                 put_back,
                 Remedy::GiveUp { topic: topic.to_owned(), ignores_offline_disks: true },
             ],
-            Self::SpareUnread(_) => vec![
+            Self::StaleCopyUnread(_) => vec![
                 Remedy::inspect("Solve the other problems of that node."),
                 put_back,
                 Remedy::GiveUp { topic: topic.to_owned(), ignores_offline_disks: true },
@@ -212,7 +212,7 @@ pub struct Findings {
     pub storage_wait: Option<(String, Duration)>,
     pub markers: Vec<StuckMarker>,
     pub removed: Vec<RemovedRecords>,
-    pub remains: Vec<KeptRemains>,
+    pub quarantine: Vec<QuarantinedLogReport>,
     pub diverged: Vec<DivergedReplica>,
     pub damaged: Vec<DamagedLog>,
     /// The only copies whose storage has lost acknowledged records.
@@ -306,7 +306,7 @@ impl Findings {
             let todo = format!("On that node, `chronik log dump {}` names all offsets.", shell_quoted(&next.directory));
             found.push(Problem::new(Kind::RecordsRemoved, false, what, todo));
         }
-        found.extend(remains::problems(node, &self.remains, NAMED_MAX));
+        found.extend(quarantine::problems(node, &self.quarantine, NAMED_MAX));
         let full = self.queues.iter().filter(|queue| queue.waiting.full > 0);
         for WaitingPartition { group, topic, partition, waiting } in full.take(NAMED_MAX) {
             let what = format!(

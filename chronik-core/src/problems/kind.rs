@@ -192,7 +192,7 @@ kinds! {
     RecordsRemoved: "records_removed", Some("ChronikRecordsRemoved"),
         "A replica has removed records that may have been acknowledged, because its leader lacks them.",
         "Read them with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
-    RemainsKept: "remains_kept", Some("ChronikRemainsKept"),
+    LogQuarantined: "remains_kept", Some("ChronikRemainsKept"),
         "A node has quarantined a log that may have the last copy of records.",
         "Read it with `chronik log dump --records`, produce again what is needed, and run `chronik log discard`.";
     TaskFails: "task_fails", Some("ChronikTaskFails"),

@@ -16,18 +16,18 @@
 mod brokers;
 pub mod coordinators;
 mod data_directory;
+mod demotion_reasons;
 pub mod disks;
 pub mod findings;
 mod kind;
 mod lacking;
 mod logs;
 mod mirrors;
-mod obstacles;
 mod own;
 mod partitions;
+pub mod quarantine;
 pub mod queues;
 mod racks;
-pub mod remains;
 pub mod remedy;
 mod remote;
 pub mod security;
@@ -37,11 +37,11 @@ mod tests;
 mod transports;
 mod upgrade;
 
+pub use demotion_reasons::{remedy, remedy_in};
 pub use kind::Kind;
 pub use logs::{LogFacts, MissingPlugin};
 pub use logs::{MAINTENANCE_FAILING_MAX, RefusedLog, Unusable};
 pub use mirrors::{COPIER_SILENT_MAX, MIRROR_BEHIND_MAX, MirrorFacts, WRITES_PAUSED_MAX, of_mirrors};
-pub use obstacles::{remedy, remedy_in};
 pub use remedy::{Refused, Remedy};
 pub use remote::LostObject;
 pub use remote::{REMOTE_FAILING_MAX, RemoteFacts, UPLOAD_LAG_MAX};
@@ -50,7 +50,7 @@ pub use upgrade::{UNFINALIZED_MAX, upgrade_summary};
 
 use crate::ids::{LogId, NodeId};
 use crate::metadata::Image;
-use crate::metadata::obstacles::Obstacles;
+use crate::metadata::demotion_reasons::DemotionReasons;
 use crate::time::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -219,7 +219,7 @@ pub struct Facts<'a> {
     /// The transport of this node's replication links, or "mixed".
     pub replication_transport: &'static str,
     /// Why brokers should not lead.
-    pub obstacles: Arc<Obstacles>,
+    pub demotion_reasons: Arc<DemotionReasons>,
     pub logs: LogFacts,
     pub groups: Vec<GroupFacts>,
     pub compactions: Vec<CompactionFacts>,
@@ -302,7 +302,7 @@ pub fn of_cluster(facts: &Facts<'_>, reporting: &BTreeSet<NodeId>) -> Vec<Proble
     if facts.has_controller() {
         partitions::find(facts, &mut found);
         brokers::find(facts, &mut found);
-        obstacles::find(facts, &mut found);
+        demotion_reasons::find(facts, &mut found);
         racks::find(facts, &mut found);
         found.extend(of_mirrors(&MirrorFacts::all(facts.image), Timestamp(facts.now_ms)));
         found.extend(mirrors::of_acls(facts.image));
@@ -311,7 +311,7 @@ pub fn of_cluster(facts: &Facts<'_>, reporting: &BTreeSet<NodeId>) -> Vec<Proble
     transports::find(facts, &mut found);
     for node in facts.image.brokers().keys().filter(|node| !reporting.contains(node)) {
         logs::find_offline(facts, *node, &mut found);
-        obstacles::find_lack_of_room(facts, *node, &mut found);
+        demotion_reasons::find_lack_of_space(facts, *node, &mut found);
     }
     found
 }
@@ -326,7 +326,7 @@ pub fn of_node(facts: &Facts<'_>) -> Vec<Problem> {
     brokers::find_unconnected(facts, &mut found);
     logs::find_offline(facts, facts.node, &mut found);
     logs::find(facts, &mut found);
-    obstacles::find_lack_of_room(facts, facts.node, &mut found);
+    demotion_reasons::find_lack_of_space(facts, facts.node, &mut found);
     own::find(facts, &mut found);
     remote::find(facts, &mut found);
     upgrade::find(facts, &mut found);

@@ -5,16 +5,18 @@ use super::lacking::Waiting;
 use super::remedy::{Needed, TOPICS_MAX};
 use super::{Facts, Kind, Problem, Remedy};
 use crate::ids::{LogId, NodeId};
-use crate::metadata::obstacles::Obstacle;
-use crate::words::retained;
-use crate::words::{have, nodes};
+use crate::metadata::demotion_reasons::DemotionReason;
+use crate::words::{have, nodes, retained};
 use std::collections::BTreeSet;
 
 /// Running nodes that are impaired, or lack space for records or a replication connection to another one.
-fn hindered(facts: &Facts<'_>) -> BTreeSet<NodeId> {
-    let full =
-        facts.obstacles.brokers.iter().filter(|(_, all)| all.keys().any(|it| *it == Obstacle::NoRoom || it.impairs()));
-    let cut = facts.obstacles.cut_links.iter().flat_map(|(one, other)| [*one, *other]);
+fn blocked(facts: &Facts<'_>) -> BTreeSet<NodeId> {
+    let full = facts
+        .demotion_reasons
+        .brokers
+        .iter()
+        .filter(|(_, all)| all.keys().any(|it| *it == DemotionReason::NoSpace || it.impairs()));
+    let cut = facts.demotion_reasons.cut_links.iter().flat_map(|(one, other)| [*one, *other]);
     full.map(|(node, _)| *node).chain(cut).collect()
 }
 
@@ -131,8 +133,8 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         remedies.extend(stopped.into_iter().map(|node| Remedy::Unregister { node }));
         found.push(Problem::with_remedies(Kind::NotInSync, false, what, remedies).with_command(status));
     }
-    let hindered = hindered(facts);
-    let wait_for = &(&lacking & &hindered) | &offline;
+    let blocked = blocked(facts);
+    let wait_for = &(&lacking & &blocked) | &offline;
     let (remedies, command) = match remedies_for_absent(facts, &lacking, Needed::AsReplica) {
         Some(remedies) => (remedies, status.to_owned()),
         None if !wait_for.is_empty() => (vec![Remedy::SolveOther { nodes: wait_for }], status.to_owned()),
@@ -153,7 +155,7 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
         found.push(Problem::with_remedies(Kind::TooFewInSync, true, what, &*remedies).with_command(&*command));
     }
     // Nodes that are down, or whose replicas cannot follow, are reported separately.
-    if !behind.is_empty() && !lacking.iter().all(|node| facts.is_down(*node) || hindered.contains(node)) {
+    if !behind.is_empty() && !lacking.iter().all(|node| facts.is_down(*node) || blocked.contains(node)) {
         let what = format!("{} replicas that are not in sync.", have(&behind));
         found.push(Problem::with_remedies(Kind::NotInSync, false, what, remedies).with_command(command));
     }

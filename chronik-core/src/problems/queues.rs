@@ -2,7 +2,7 @@
 
 use super::{Kind, Problem};
 use crate::ids::NodeId;
-use crate::metadata::dead_letters::Hindrance;
+use crate::metadata::dead_letters::Blocker;
 use crate::words::{shell_quoted, topic_option};
 use std::ops::Range;
 use std::time::Duration;
@@ -66,9 +66,9 @@ pub struct WaitingLetters {
 
 impl WaitingLetters {
     /// `topic` is the dead-letter topic.
-    pub fn new(group: &str, records: u64, topic: &str, hindrance: Hindrance<'_>) -> Self {
-        let why = format!("The dead-letter topic {topic} {}.", hindrance.text(topic));
-        Self { group: group.to_owned(), records, why, command: hindrance.command(topic) }
+    pub fn new(group: &str, records: u64, topic: &str, blocker: Blocker<'_>) -> Self {
+        let why = format!("The dead-letter topic {topic} {}.", blocker.text(topic));
+        Self { group: group.to_owned(), records, why, command: blocker.command(topic) }
     }
 
     /// It is not urgent, because a setting of one group must not stop a rolling restart.
@@ -132,16 +132,16 @@ impl LostLetters {
 
     pub(super) fn problem(&self, node: NodeId) -> Problem {
         let Self { group, topic, loss, records, ranges } = self;
-        let place = |(partition, range): &(i32, Range<i64>)| match (range.start, range.end - 1) {
+        let describe = |(partition, range): &(i32, Range<i64>)| match (range.start, range.end - 1) {
             (first, last) if first == last => format!("{topic}-{partition} offset {first}"),
             (first, last) => format!("{topic}-{partition} offsets {first} to {last}"),
         };
-        let mut places = Vec::from_iter(ranges.iter().map(place)).join(", ");
+        let mut listed = Vec::from_iter(ranges.iter().map(describe)).join(", ");
         let named: u64 = ranges.iter().map(|(_, range)| range.end.abs_diff(range.start)).sum();
         if named < *records {
-            places += &format!(", and {} more", records - named);
+            listed += &format!(", and {} more", records - named);
         }
-        let what = format!("Share group {group} has given up jobs on node {node}, and {}: {places}.", loss.text());
+        let what = format!("Share group {group} has given up jobs on node {node}, and {}: {listed}.", loss.text());
         let command =
             ranges.first().filter(|_| *loss != LetterLoss::NoRecord).map(|(partition, Range { start, end })| {
                 let topic = topic_option(topic);

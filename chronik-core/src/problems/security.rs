@@ -4,7 +4,7 @@
 
 use super::{Facts, Kind, Problem, Remedy};
 use crate::ids::NodeId;
-use crate::metadata::obstacles::{Obstacle, description};
+use crate::metadata::demotion_reasons::{DemotionReason, description};
 use crate::words::quoted;
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ pub const LACKING_KEY_REPORTED_FOR: Duration = Duration::from_mins(10);
 
 /// The problem of files that this node cannot use. `None` if its demotion reason says the same.
 pub fn of_files(facts: &Facts<'_>, what: &str, stops_logins: bool) -> Option<Problem> {
-    let obstacle = facts.obstacles.brokers.get(&facts.node).and_then(|own| own.get(&Obstacle::Kerberos));
-    if facts.has_controller() && obstacle == Some(&description(what.to_owned())) {
+    let reason = facts.demotion_reasons.brokers.get(&facts.node).and_then(|own| own.get(&DemotionReason::Kerberos));
+    if facts.has_controller() && reason == Some(&description(what.to_owned())) {
         return None;
     }
     Some(Problem::of(Kind::SecurityFilesUnusable, stops_logins, format!("On node {}, {what}.", facts.node)))

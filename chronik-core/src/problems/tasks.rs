@@ -24,9 +24,10 @@ impl FailingTask {
     pub(super) fn problem(&self, node: NodeId) -> Problem {
         let Self { name, partition, message, panics, is_repeated } = self;
         let times = if *panics == 1 { "once".to_owned() } else { format!("{panics} times, last") };
-        let place = partition.as_ref().map(|partition| format!(" in {partition}")).unwrap_or_default();
+        let in_partition = partition.as_ref().map(|partition| format!(" in {partition}")).unwrap_or_default();
         let next = if *is_repeated { "The node tries again." } else { "Its work is not repeated." };
-        let what = format!("The task \"{name}\" of node {node} has panicked {times}{place} with: {message}. {next}");
+        let what =
+            format!("The task \"{name}\" of node {node} has panicked {times}{in_partition} with: {message}. {next}");
         Problem::of(Kind::TaskFails, false, what)
     }
 }

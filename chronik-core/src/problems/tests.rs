@@ -3,7 +3,7 @@
 use super::own::falls_behind;
 use super::*;
 use crate::ids::{LeaderEpoch, Offset};
-use crate::metadata::obstacles::Obstacle;
+use crate::metadata::demotion_reasons::DemotionReason;
 use crate::metadata::records::{
     ConfigRecord, FeatureLevelRecord, METADATA_VERSION, PartitionRecord, Record, RegisterBrokerRecord, TopicRecord,
 };
@@ -64,7 +64,7 @@ fn healthy(image: &Image) -> Facts<'_> {
         unconnected: Vec::new(),
         other_transports: Vec::new(),
         replication_transport: "quic",
-        obstacles: Arc::default(),
+        demotion_reasons: Arc::default(),
         logs: Default::default(),
         groups: Vec::new(),
         remote: Default::default(),
@@ -203,11 +203,11 @@ fn each_fact_has_its_problem() {
         is_of_tls: false,
     };
     assert_eq!(of(&|it| it.unconnected = vec![unconnected.clone()]), [Kind::NotConnected]);
-    let no_room = [(Obstacle::NoRoom, "the disk with /data is full".to_owned())];
-    let full = Obstacles { brokers: [(NodeId(2), no_room.into())].into(), ..Obstacles::default() };
+    let no_space = [(DemotionReason::NoSpace, "the disk with /data is full".to_owned())];
+    let full = DemotionReasons { brokers: [(NodeId(2), no_space.into())].into(), ..DemotionReasons::default() };
     let is_full = |it: &mut Facts<'_>| {
         device(4)(it);
-        it.obstacles = Arc::new(full.clone());
+        it.demotion_reasons = Arc::new(full.clone());
     };
     assert_eq!(of(&is_full), [Kind::DiskFull], "one message");
     assert_eq!(of(&|it| it.oldest_transaction = Duration::from_secs(901)), [Kind::TransactionStaysOpen]);
@@ -253,12 +253,13 @@ fn an_expired_certificate_of_a_listed_client_is_named_and_not_urgent() {
 
 #[test]
 fn replicas_on_a_full_disk_are_not_waited_for() {
-    let no_room = [(Obstacle::NoRoom, "the disk with /data is full".to_owned())];
-    let obstacles = Arc::new(Obstacles { brokers: [(NodeId(3), no_room.into())].into(), ..Obstacles::default() });
+    let no_space = [(DemotionReason::NoSpace, "the disk with /data is full".to_owned())];
+    let demotion_reasons =
+        Arc::new(DemotionReasons { brokers: [(NodeId(3), no_space.into())].into(), ..DemotionReasons::default() });
     let image_of = |isr: &[i32]| image(&[("t", 1, isr)], &[]);
     let (behind, refuses) = (image_of(&[1, 2]), image_of(&[1]));
-    assert_eq!(kinds(&Facts { obstacles: obstacles.clone(), ..healthy(&behind) }), [Kind::DiskFull]);
-    let found = find(&Facts { obstacles, ..healthy(&refuses) });
+    assert_eq!(kinds(&Facts { demotion_reasons: demotion_reasons.clone(), ..healthy(&behind) }), [Kind::DiskFull]);
+    let found = find(&Facts { demotion_reasons, ..healthy(&refuses) });
     assert!(found[0].todo.starts_with("Solve the other problem of node 3"), "{:?}", found[0]);
 }
 
@@ -267,8 +268,8 @@ fn the_node_behind_cut_links_is_named_once() {
     let image = image(&[], &[]);
     let cut = |links: &[(i32, i32)]| {
         let cut_links = links.iter().map(|(one, other)| (NodeId(*one), NodeId(*other))).collect();
-        let obstacles = Arc::new(Obstacles { cut_links, ..Obstacles::default() });
-        let found = find(&Facts { obstacles, ..healthy(&image) });
+        let demotion_reasons = Arc::new(DemotionReasons { cut_links, ..DemotionReasons::default() });
+        let found = find(&Facts { demotion_reasons, ..healthy(&image) });
         assert!(found.iter().all(|it| it.kind == Kind::ReplicationCut && it.todo.contains("firewall")), "{found:?}");
         assert!(found[0].todo.contains("is quic, so open the port of replication.listen for UDP"), "{found:?}");
         found.into_iter().map(|it| it.what).collect::<Vec<_>>()
@@ -294,7 +295,7 @@ fn the_advice_for_a_full_disk_knows_the_remote_tier() {
         let mut facts = healthy(image);
         facts.nodes.values_mut().for_each(|node| node.device = Some((100, 0)));
         let todo = find(&facts).remove(0).todo;
-        assert_eq!(todo, remedy_in(image, Obstacle::NoRoom));
+        assert_eq!(todo, remedy_in(image, DemotionReason::NoSpace));
         todo
     };
     let mut image = image(&[("t", 1, &[1, 2, 3])], &[]);
@@ -433,7 +434,7 @@ fn a_refusal_keeps_its_remedies_inside_other_errors() {
 }
 
 #[test]
-fn an_unusable_keytab_is_one_urgent_problem_with_and_without_its_obstacle() {
+fn an_unusable_keytab_is_one_urgent_problem_with_and_without_its_demotion_reason() {
     const FAULT: &str = "Kerberos logins fail: the keytab is empty";
     let image = image(&[], &[]);
     let shown = |facts: &Facts<'_>| {
@@ -443,8 +444,8 @@ fn an_unusable_keytab_is_one_urgent_problem_with_and_without_its_obstacle() {
     let own = [(true, format!("On node 1, {FAULT}."))];
     let mut facts = healthy(&image);
     assert_eq!(shown(&facts), own);
-    let brokers = [(NodeId(1), [(Obstacle::Kerberos, FAULT.to_owned())].into())].into();
-    facts.obstacles = Arc::new(Obstacles { brokers, ..Obstacles::default() });
+    let brokers = [(NodeId(1), [(DemotionReason::Kerberos, FAULT.to_owned())].into())].into();
+    facts.demotion_reasons = Arc::new(DemotionReasons { brokers, ..DemotionReasons::default() });
     assert_eq!(
         shown(&facts),
         [(true, format!("Node 1: {FAULT}. In-sync replicas on other nodes lead its partitions."))]

@@ -14,8 +14,7 @@
 
 use super::earlier::Earlier;
 use crate::ids::{LeaderEpoch, LogId, Offset, TopicId};
-use crate::metadata::ownership::Claim;
-use crate::metadata::ownership::OWNERS;
+use crate::metadata::ownership::{Claim, OWNERS};
 use crate::metadata::remote::Stamp;
 use crate::record_fields::structure;
 

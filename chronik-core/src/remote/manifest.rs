@@ -3,8 +3,7 @@
 use super::keys::{Kind, Name};
 use crate::coordinator::NotARecord;
 use crate::ids::Offset;
-use crate::metadata::remote::Head;
-use crate::metadata::remote::Stamp;
+use crate::metadata::remote::{Head, Stamp};
 use crate::partition::epochs::Epochs;
 use crate::record_fields::{Field, Reader, Writer, structure};
 use crate::time::Timestamp;
@@ -113,7 +112,7 @@ impl Manifest {
         epochs.truncate_prefix(self.end());
         self.objects.extend(objects);
         epochs.truncate_suffix(self.end());
-        epochs.starts().iter().for_each(|(epoch, start)| self.epochs.note(*epoch, *start));
+        epochs.starts().iter().for_each(|(epoch, start)| self.epochs.record(*epoch, *start));
     }
 
     /// Moves the oldest objects to a new page, if there are more than fit into one. The caller stores it.

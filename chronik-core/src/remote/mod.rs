@@ -22,7 +22,6 @@
 //! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`schemas`], `shares`, [`earlier`]: what is stored.
 //! [`plan`]: when records are uploaded, and when they expire. `stream`: replication through the same store.
 
-pub mod cover;
 pub mod earlier;
 pub mod garbage;
 pub mod keys;
@@ -31,6 +30,7 @@ pub mod object;
 pub mod offsets;
 pub mod owner;
 pub mod plan;
+pub mod redundancy;
 pub mod replace;
 pub mod schemas;
 pub mod shares;

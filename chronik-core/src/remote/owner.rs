@@ -12,10 +12,8 @@
 use super::keys::Name;
 use crate::ids::NodeId;
 use crate::metadata::Image;
-use crate::metadata::history::{History, Mark, Standing};
-use crate::metadata::ownership::OWNERS;
-use crate::metadata::ownership::Ownership;
-use crate::metadata::ownership::{Claim, VERSION_BITS};
+use crate::metadata::history::{History, MetadataPosition, Standing};
+use crate::metadata::ownership::{Claim, OWNERS, Ownership, VERSION_BITS};
 use crate::metadata::remote::Head;
 use std::cmp::Ordering;
 
@@ -101,8 +99,12 @@ pub fn judge(image: &Image, claims: &[Claim]) -> Verdict {
             let is_granted = last == Claim::grant(last.generation, history, planned);
             return if is_granted { Verdict::Granted(last) } else { Verdict::Refused(NotOwner::Newer(last)) };
         }
-        let mark = Mark { cluster_id: image.cluster_id().to_owned(), history: last.history, position: last.position };
-        let is_former = matches!(image.standing(&mark), Standing::Known | Standing::Former)
+        let written_at = MetadataPosition {
+            cluster_id: image.cluster_id().to_owned(),
+            history: last.history,
+            position: last.position,
+        };
+        let is_former = matches!(image.standing(&written_at), Standing::Known | Standing::Former)
             && planned.is_none_or(|planned| last.history >= planned.history);
         if !(image.has_unclaimed_history() && is_former) {
             return Verdict::Refused(NotOwner::Other(last));
@@ -124,8 +126,7 @@ pub fn judge(image: &Image, claims: &[Claim]) -> Verdict {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::LeaderEpoch;
-    use crate::ids::Offset;
+    use crate::ids::{LeaderEpoch, Offset};
     use crate::metadata::controller::{FirstStart, bootstrap};
     use crate::metadata::ownership::first_version;
     use crate::metadata::records::Record;

@@ -7,8 +7,7 @@
 use super::keys::{Kind, Name};
 use super::manifest::{Entry, Manifest, from_offset};
 use crate::ids::Offset;
-use crate::metadata::remote::Head;
-use crate::metadata::remote::Stamp;
+use crate::metadata::remote::{Head, Stamp};
 use crate::partition::epochs::Epochs;
 use crate::time::{Monotonic, Timestamp};
 use std::fmt;
@@ -106,7 +105,7 @@ impl Search {
     }
 
     /// Records a committed replacement.
-    pub fn note_replaced(&mut self, offsets: &Range<Offset>, now: Monotonic) {
+    pub fn record_replaced(&mut self, offsets: &Range<Offset>, now: Monotonic) {
         self.replaced = Some((now, offsets.start));
         self.read_below = offsets.end;
     }
@@ -164,7 +163,7 @@ pub fn extend_as_lost(manifest: &mut Manifest, head: &Head, local_start: Offset,
             manifest.append(vec![lost], local);
         }
     }
-    manifest.epochs.note(head.last_epoch, head.end + -1);
+    manifest.epochs.record(head.last_epoch, head.end + -1);
 }
 
 /// The deletion of records that ends the wait for a lost manifest, page or object.
@@ -223,7 +222,7 @@ mod tests {
         ] {
             let mut search = Search::default();
             if let Some(replaced) = replaced {
-                search.note_replaced(&offsets(replaced), at(0));
+                search.record_replaced(&offsets(replaced), at(0));
             }
             search.end(at(0));
             let step = search.step(&offsets(20..30), Offset(log_start), Offset(local_start), at(now));

@@ -19,7 +19,7 @@ pub struct LiveRecords {
 
 impl LiveRecords {
     /// Adds the next batch of the log. Keys and values are copied, so that outdated records free their memory.
-    pub fn note(&mut self, batch: &Batch) -> Result<(), String> {
+    pub fn add_batch(&mut self, batch: &Batch) -> Result<(), String> {
         for record in Records::new(&batch.records) {
             let record = record.map_err(|why| why.to_string())?;
             let Some(key) = record.key.filter(|key| !is_filler(key)) else { continue };
@@ -76,7 +76,7 @@ mod tests {
         for (key, value) in log {
             let mut builder = Builder::new(Timestamp(0));
             builder.push(&RecordOut { key: Some(key), value, ..RecordOut::default() });
-            live.note(&builder.build()).expect("valid");
+            live.add_batch(&builder.build()).expect("valid");
         }
         let object = live.encode();
         let batches = restored(&object, Timestamp(1)).expect("intact");

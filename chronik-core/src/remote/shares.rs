@@ -7,8 +7,8 @@ use super::{Damage, seal, unseal};
 use crate::batch::Batch;
 use crate::coordinator::journal::Change as _;
 use crate::coordinator::{RawRecord, coordinator_partition};
+use crate::group::group_members::records::{AnyChange, GroupEpoch, Partitions};
 use crate::group::records::Change;
-use crate::group::roster::records::{AnyChange, GroupEpoch, Partitions};
 use crate::group::share::records::{self as share, SharedTopic, SharedTopics};
 use crate::ids::{LogId, Offset, TopicId};
 use crate::metadata::Image;
@@ -56,7 +56,7 @@ pub fn restore(starts: Vec<Start>, image: &Image, now: Timestamp, logs: &mut BTr
     };
     let mut groups: BTreeMap<String, Partitions> = BTreeMap::new();
     for Start { group, topic, partition, offset } in starts {
-        if image.existing_or_kept(topic).and_then(|topic| topic.partition(partition)).is_none() {
+        if image.existing_or_soft_deleted(topic).and_then(|topic| topic.partition(partition)).is_none() {
             continue;
         }
         groups.entry(group.clone()).or_default().entry(topic).or_default().insert(partition);
@@ -66,12 +66,12 @@ pub fn restore(starts: Vec<Start>, image: &Image, now: Timestamp, logs: &mut BTr
     }
     for (group, partitions) in groups {
         let initialized = partitions.into_iter().filter_map(|(id, partitions)| {
-            Some(SharedTopic { id, name: image.existing_or_kept(id)?.name.to_string(), partitions })
+            Some(SharedTopic { id, name: image.existing_or_soft_deleted(id)?.name.to_string(), partitions })
         });
         let topics = SharedTopics { initialized: initialized.collect(), ..SharedTopics::default() };
         let epoch = GroupEpoch { epoch: 1, topics_hash: 0 };
         for change in [share::Change::Epoch(Some(epoch)), share::Change::Own(String::new(), Some(topics))] {
-            let change = Change::Roster { group: group.clone(), change: AnyChange::Share(change) };
+            let change = Change::GroupMembers { group: group.clone(), change: AnyChange::Share(change) };
             add(CONSUMER_OFFSETS, &group, change.encode());
         }
     }

@@ -1,19 +1,16 @@
-use super::cover::{Cover, Term};
 use super::garbage::Sweep;
 use super::manifest::{Entry, Manifest};
 use super::object::{Batches, Builder, Footer};
+use super::redundancy::{Redundancy, Term};
 use super::*;
 use crate::batch::{self, RecordOut};
-use crate::ids::{LeaderEpoch, Offset};
-use crate::ids::{LogId, ProducerId, TopicId};
-use crate::metadata::remote::Floor;
-use crate::metadata::remote::Stamp;
+use crate::ids::{LeaderEpoch, LogId, Offset, ProducerId, TopicId};
+use crate::metadata::remote::{Floor, Stamp};
 use crate::partition::epochs::Epochs;
 use crate::partition::recovery::Recovered;
 use crate::partition::retention::Retention;
 use crate::partition::transactions::AbortedTransaction;
-use crate::time::Monotonic;
-use crate::time::Timestamp;
+use crate::time::{Monotonic, Timestamp};
 use crate::wal::{LogState, ReadRange, SegmentInfo};
 use std::time::Duration;
 
@@ -206,17 +203,17 @@ fn a_shorter_or_different_log_does_not_continue_the_remote_tier() {
 fn only_recent_reads_of_this_leader_in_this_store_allow_a_trim() {
     let term = |epoch, generation| Term { epoch: LeaderEpoch(epoch), generation };
     let at = |seconds| Monotonic(Duration::from_secs(seconds));
-    let cover = Cover { term: term(2, 1), end: Offset(30), read_at: at(100) };
-    for (what, cover, log_start, term, now, expected) in [
-        ("nothing was read", Cover::default(), 5, term(0, 0), 0, 5),
-        ("just read", cover, 5, term(2, 1), 100, 30),
-        ("a later step in the same object", cover, 5, term(2, 1), 3_699, 30),
-        ("read long ago", cover, 5, term(2, 1), 3_700, 5),
-        ("another leader epoch", cover, 5, term(3, 1), 100, 5),
-        ("an adopted store", cover, 5, term(2, 2), 100, 5),
-        ("deleted records", cover, 45, term(2, 1), 100, 45),
+    let redundancy = Redundancy { term: term(2, 1), end: Offset(30), read_at: at(100) };
+    for (what, redundancy, log_start, term, now, expected) in [
+        ("nothing was read", Redundancy::default(), 5, term(0, 0), 0, 5),
+        ("just read", redundancy, 5, term(2, 1), 100, 30),
+        ("a later step in the same object", redundancy, 5, term(2, 1), 3_699, 30),
+        ("read long ago", redundancy, 5, term(2, 1), 3_700, 5),
+        ("another leader epoch", redundancy, 5, term(3, 1), 100, 5),
+        ("an adopted store", redundancy, 5, term(2, 2), 100, 5),
+        ("deleted records", redundancy, 45, term(2, 1), 100, 45),
     ] {
-        assert_eq!(cover.allows(Offset(log_start), term, at(now)), Offset(expected), "{what}");
+        assert_eq!(redundancy.allows(Offset(log_start), term, at(now)), Offset(expected), "{what}");
     }
 }
 
@@ -226,7 +223,7 @@ fn a_trim_needs_each_object_of_which_it_deletes_a_record() {
     for (from, upto, expected) in
         [(0, 10, 0..1), (0, 11, 0..2), (9, 20, 0..2), (10, 20, 1..2), (15, 16, 1..2), (15, 15, 0..0), (35, 90, 3..4)]
     {
-        assert_eq!(cover::with_offsets(&all, Offset(from)..Offset(upto)), entries(expected), "{from}..{upto}");
+        assert_eq!(redundancy::with_offsets(&all, Offset(from)..Offset(upto)), entries(expected), "{from}..{upto}");
     }
 }
 

@@ -63,7 +63,7 @@ pub struct Facts {
     /// A replica that has not answered in this attempt.
     pub away: Option<NodeId>,
     /// Why a stale copy may have been overlooked. `None` if the operator does not wait for it.
-    pub awaited_spare: Option<Unrepaired>,
+    pub awaited_stale_copy: Option<Unrepaired>,
     /// One of the other [`electable_out_of_sync`] replicas whose log is not offline.
     pub joining: Option<NodeId>,
     /// One of the other replicas that [`need_unclean_election`], whose log is not offline.
@@ -80,7 +80,7 @@ pub enum Copied {
     All,
     /// A range without a copy has prevented that.
     NotAll,
-    NoRoom(String),
+    NoSpace(String),
     Failed(String),
 }
 
@@ -166,8 +166,8 @@ fn without_loss(facts: &Facts, tried: &Tried) -> Option<Step> {
     }
     match &tried.copied {
         None if !facts.replaces_ranges && facts.condition == Condition::Online => Some(Step::Rebuild),
-        Some(Copied::NoRoom(_)) if facts.may_lead && tried.intact.is_none() => Some(Step::FindIntact),
-        Some(Copied::NoRoom(why) | Copied::Failed(why)) => Some(wait(facts, tried, Unrepaired::Failed(why.clone()))),
+        Some(Copied::NoSpace(_)) if facts.may_lead && tried.intact.is_none() => Some(Step::FindIntact),
+        Some(Copied::NoSpace(why) | Copied::Failed(why)) => Some(wait(facts, tried, Unrepaired::Failed(why.clone()))),
         // That replica was intact before the order, so the order has taken no records from it.
         _ if facts.may_give_up && matches!(facts.last_result, Unrepaired::TooFewInSync(_)) => refill(facts, tried),
         None | Some(Copied::All | Copied::NotAll) => None,
@@ -177,7 +177,7 @@ fn without_loss(facts: &Facts, tried: &Tried) -> Option<Step> {
 fn may_refill(facts: &Facts, tried: &Tried) -> bool {
     let may_copy_later = match tried.copied {
         // A new log needs more space than a segment.
-        Some(Copied::NoRoom(_)) => return false,
+        Some(Copied::NoSpace(_)) => return false,
         Some(Copied::Failed(_)) => true,
         _ => facts.away.is_some(),
     };
@@ -226,7 +226,7 @@ fn without_copy(facts: &Facts) -> Step {
         _ if facts.is_unreadable => Unrepaired::Unreadable,
         _ if facts.is_indispensable => Unrepaired::Indispensable,
         (_, Condition::Online) if facts.cannot_commit => Unrepaired::NotCommitted,
-        (_, Condition::Online) => match facts.awaited_spare.clone() {
+        (_, Condition::Online) => match facts.awaited_stale_copy.clone() {
             Some(why) => why,
             None if facts.may_give_up => return Step::GiveUp,
             None => Unrepaired::NoCopy,
@@ -257,7 +257,7 @@ pub enum Unrepaired {
     #[error("No replica has a usable copy, and the disk {1} of node {0} is offline. That disk may have one.")]
     DiskOffline(NodeId, String),
     #[error("No replica has a usable copy, and node {0} cannot read or send a stale copy that may have one.")]
-    SpareUnread(NodeId),
+    StaleCopyUnread(NodeId),
     #[error("No replica has a usable copy.")]
     NoCopy,
     #[error("The storage plug-in cannot serve this log, and no in-sync replica is wholly intact.")]

@@ -36,7 +36,7 @@ impl LostRange {
     }
 
     /// Call it for the other batches in order, from the start of the log.
-    pub fn note(&mut self, batch: &Batch) {
+    pub fn record(&mut self, batch: &Batch) {
         let (header, producer, at) = (&batch.header, batch.header.producer_id, batch.header.base_offset);
         if !header.attributes.is_transactional() {
             return;

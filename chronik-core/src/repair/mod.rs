@@ -14,7 +14,7 @@ use crate::compaction::gaps::{filler, is_filler};
 use crate::ids::Offset;
 use crate::partition::epochs::Epochs;
 use crate::payload::Payload;
-use crate::wal::repair::{Damage, Remains};
+use crate::wal::repair::{CorruptData, Damage};
 use std::ops::Range;
 
 /// The first of the `offered` batches that are those of the damaged range. `epochs` are the own ones, if they are known and neither
@@ -25,7 +25,7 @@ pub fn usable(damage: &Damage, offered: &Payload, epochs: Option<&Epochs>) -> Ve
         let (base, next, epoch) =
             (batch.header.base_offset.max(at), batch.header.next_offset(), batch.header.leader_epoch);
         let is_identical = next == end
-            && matches!(damage.remains, Remains::Run { checksum, .. } if checksum == batch.to_payload().crc32c());
+            && matches!(damage.corrupt_data, CorruptData::Run { checksum, .. } if checksum == batch.to_payload().crc32c());
         let is_same = epochs.is_some_and(|epochs| epochs.at(base) == Some(epoch));
         let fits = base < next.min(end) && (next <= end || is_filler(&batch.header));
         if !fits || !batch.is_intact() || !(is_identical || is_same) {

@@ -5,7 +5,7 @@ use crate::ids::{LeaderEpoch, ProducerId};
 use crate::partition::producers::Producers;
 use crate::time::Timestamp;
 
-fn placed(mut batch: Batch, offset: i64, epoch: i32) -> Batch {
+fn at_offset(mut batch: Batch, offset: i64, epoch: i32) -> Batch {
     (batch.header.base_offset, batch.header.leader_epoch) = (Offset(offset), LeaderEpoch(epoch));
     batch
 }
@@ -21,10 +21,10 @@ fn epochs() -> Epochs {
 
 #[test]
 fn a_batch_is_usable_if_it_has_the_same_epoch_or_the_same_checksum() {
-    let batch = |value: &[u8], epoch| placed(record(Builder::new(Timestamp(1)), value), 3, epoch).to_payload();
-    let remains = Remains::Run { bytes: Default::default(), checksum: batch(b"own", 1).crc32c() };
-    let known = Damage { offsets: Offset(3)..Offset(4), remains };
-    let unknown = Damage { remains: Remains::Unknown, ..known.clone() };
+    let batch = |value: &[u8], epoch| at_offset(record(Builder::new(Timestamp(1)), value), 3, epoch).to_payload();
+    let corrupt_data = CorruptData::Run { bytes: Default::default(), checksum: batch(b"own", 1).crc32c() };
+    let known = Damage { offsets: Offset(3)..Offset(4), corrupt_data };
+    let unknown = Damage { corrupt_data: CorruptData::Unknown, ..known.clone() };
     assert_eq!(usable(&unknown, &batch(b"own", 1), Some(&epochs())).len(), 1);
     assert_eq!(usable(&unknown, &batch(b"diverged", 0), Some(&epochs())), []);
     assert_eq!(usable(&known, &batch(b"own", 1), None).len(), 1);
@@ -37,7 +37,7 @@ fn a_batch_is_usable_if_it_has_the_same_epoch_or_the_same_checksum() {
 /// The state of a replica that reads these batches.
 fn replayed(log: &[Batch]) -> Producers {
     let mut producers = Producers::default();
-    log.iter().for_each(|batch| producers.note(&batch.header, EndMarker::of(batch), Timestamp(0), Offset::ZERO));
+    log.iter().for_each(|batch| producers.record(&batch.header, EndMarker::of(batch), Timestamp(0), Offset::ZERO));
     producers
 }
 
@@ -57,10 +57,10 @@ fn giving_up_changes_the_result_of_no_transaction() {
                 Timestamp(1),
             ),
         };
-        let log: Vec<_> = (0..).zip(steps).map(|(at, step)| placed(batch(step), at, (at >= 3).into())).collect();
+        let log: Vec<_> = (0..).zip(steps).map(|(at, step)| at_offset(batch(step), at, (at >= 3).into())).collect();
         let (before, others) = (replayed(&log), || log[..start].iter().chain(&log[end..]));
         let mut lost = LostRange::new(Offset(start as i64)..Offset(end as i64), before.transactions().aborted.clone());
-        others().for_each(|batch| lost.note(batch));
+        others().for_each(|batch| lost.record(batch));
         let (new, case) = ([&log[..start], &lost.into_batches(&epochs()), &log[end..]].concat(), (results, start, end));
         assert!(new.windows(2).all(|two| two[0].header.next_offset() == two[1].header.base_offset), "{case:?}");
         assert!(new.iter().all(|it| epochs().at(it.header.last_offset()) == Some(it.header.leader_epoch)), "{case:?}");
@@ -78,16 +78,16 @@ fn giving_up_changes_the_result_of_no_transaction() {
 #[test]
 fn a_recovery_past_damage_forgets_no_aborted_transaction() {
     use crate::partition::recovery::Recovering;
-    let mut data = placed(record(Builder::new(Timestamp(1)).idempotent(ProducerId(7), 0, 0), b"aborted"), 0, 1);
+    let mut data = at_offset(record(Builder::new(Timestamp(1)).idempotent(ProducerId(7), 0, 0), b"aborted"), 0, 1);
     data.header.attributes = data.header.attributes.with_transactional();
     let marker =
-        placed(EndMarker { commits: false, coordinator_epoch: 0 }.to_batch(ProducerId(7), 0, Timestamp(1)), 1, 1);
+        at_offset(EndMarker { commits: false, coordinator_epoch: 0 }.to_batch(ProducerId(7), 0, Timestamp(1)), 1, 1);
     let damaged = |batch: &Batch| Damage {
         offsets: batch.header.base_offset..batch.header.next_offset(),
-        remains: Remains::Run { bytes: batch.to_payload().to_bytes(), checksum: 0 },
+        corrupt_data: CorruptData::Run { bytes: batch.to_payload().to_bytes(), checksum: 0 },
     };
     let mut recovering = Recovering::new(crate::wal::LogState { end: Offset(2), ..Default::default() }, None);
-    assert!(!recovering.skip_damaged(&Damage { remains: Remains::Nothing, ..damaged(&data) }, false));
+    assert!(!recovering.skip_damaged(&Damage { corrupt_data: CorruptData::Nothing, ..damaged(&data) }, false));
     assert!(recovering.skip_damaged(&damaged(&data), false));
     assert!(!recovering.skip_damaged(&damaged(&marker), true));
     recovering.replay(&marker);

@@ -75,8 +75,8 @@ impl State {
 
     pub fn schema(&self, context: &str, id: i32) -> Result<&Arc<Content>, Refusal> {
         self.content(context, id).ok_or_else(|| {
-            let place = if context.is_empty() { String::new() } else { format!(" in the context .{context}") };
-            Refusal { code: code::SCHEMA_NOT_FOUND, message: format!("Schema {id} not found{place}.") }
+            let in_context = if context.is_empty() { String::new() } else { format!(" in the context .{context}") };
+            Refusal { code: code::SCHEMA_NOT_FOUND, message: format!("Schema {id} not found{in_context}.") }
         })
     }
 

@@ -42,8 +42,9 @@ impl Waits {
     pub(super) fn retry_at(&self, offset: i64, deliveries: i16, now: Monotonic) -> Monotonic {
         let doublings = u32::from(deliveries.unsigned_abs()).saturating_sub(1);
         let wait = self.backoff.saturating_mul(2_u32.saturating_pow(doublings)).min(self.backoff_max);
-        let turn = (mix(now.0.as_nanos() as u64) as u32).wrapping_add((offset / JITTER_RUN) as u32) % JITTER_TIMES;
-        now + wait.saturating_add(wait / (JITTER_PART * (JITTER_TIMES - 1)) * turn)
+        let jitter_step =
+            (mix(now.0.as_nanos() as u64) as u32).wrapping_add((offset / JITTER_RUN) as u32) % JITTER_TIMES;
+        now + wait.saturating_add(wait / (JITTER_PART * (JITTER_TIMES - 1)) * jitter_step)
     }
 }
 
@@ -71,7 +72,7 @@ impl Delay {
         self.arrivals.back().copied()
     }
 
-    pub fn note_end(&mut self, end: i64, now: Monotonic, delay: Duration) {
+    pub fn record_log_end(&mut self, end: i64, now: Monotonic, delay: Duration) {
         match self.arrivals.back_mut() {
             Some((known, _)) if *known >= end => {}
             Some((known, due)) if *due >= now + delay => *known = end,

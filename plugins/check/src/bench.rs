@@ -41,8 +41,8 @@ pub struct Measured {
 /// # Errors
 /// A message if an engine does not start or a call fails.
 pub fn compare_with_built_in(subject: &Subject, name: &str) -> Result<Vec<Measured>, String> {
-    let place = tempfile::tempdir().map_err(|error| error.to_string())?;
-    let at = |name: &str| place.path().join(name);
+    let scratch = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let at = |name: &str| scratch.path().join(name);
     let plugin = subject.start(&at("plugin")).map_err(|error| whole(&error))?;
     let segment = SegmentEngine::start(at("segment"), SegmentOptions::default()).map_err(|error| whole(&error))?;
     let memory = MemoryEngine::new(LOG_BYTES_MAX * 2);

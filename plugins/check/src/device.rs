@@ -19,7 +19,7 @@ const COMMIT_EVERY_S: u64 = 300;
 
 /// A mounted disk. The mount ends with this process.
 pub(crate) struct Device {
-    place: TempDir,
+    scratch: TempDir,
     cuts: u32,
 }
 
@@ -34,7 +34,7 @@ fn run(program: &str, arguments: &[&str], paths: &[&Path]) -> io::Result<()> {
 impl Device {
     /// Creates and mounts an empty disk, if this process may do so.
     pub fn mounted() -> io::Result<Self> {
-        let device = Self { place: tempfile::tempdir()?, cuts: 0 };
+        let device = Self { scratch: tempfile::tempdir()?, cuts: 0 };
         fs::create_dir(device.at())?;
         File::create(device.image())?.set_len(DISK_BYTES)?;
         // Initialises everything now, so that the kernel writes nothing in the background.
@@ -46,11 +46,11 @@ impl Device {
 
     /// The directory for the engine's files.
     pub fn at(&self) -> PathBuf {
-        self.place.path().join("device")
+        self.scratch.path().join("device")
     }
 
     fn image(&self) -> PathBuf {
-        self.place.path().join(format!("image-{}", self.cuts))
+        self.scratch.path().join(format!("image-{}", self.cuts))
     }
 
     fn mount(&self) -> io::Result<()> {

@@ -55,9 +55,9 @@ fn execute(
     fault: Option<(usize, Fault)>,
 ) -> Executed {
     let (files, expected) = from;
-    let place = temp_dir();
-    watch.begin(place.path(), files, fault.is_none());
-    let mut actor = Actor::start(&judge.subject, place.path());
+    let scratch = temp_dir();
+    watch.begin(scratch.path(), files, fault.is_none());
+    let mut actor = Actor::start(&judge.subject, scratch.path());
     let mut moments = vec![expected.clone()];
     let mut progress = Progress::default();
     let mut is_overlapping = false;
@@ -79,7 +79,7 @@ fn execute(
                     |(number, state): (u8, LogState)| number == moment.used && state.durable_end == state.end;
                 if steps[progress.begun - 2] == Step::Wait && actor.states().any(is_durable) {
                     moment.step(&Step::Sync);
-                    watch.note_reported(Progress { written: progress.begun, durable: progress.begun, ..progress });
+                    watch.record_reported(Progress { written: progress.begun, durable: progress.begun, ..progress });
                 }
                 watch.end_delay();
             }
@@ -212,9 +212,9 @@ impl Executed {
                 allowed(found);
                 continue;
             }
-            let place = temp_dir();
-            image.write(place.path()).unwrap_or_else(|error| panic!("the files cannot be written: {error}"));
-            let mut actor = Actor::start(&judge.subject, place.path());
+            let scratch = temp_dir();
+            image.write(scratch.path()).unwrap_or_else(|error| panic!("the files cannot be written: {error}"));
+            let mut actor = Actor::start(&judge.subject, scratch.path());
             let found = Snapshot::taken(&actor.engine);
             go_on(&mut actor, allowed(&found));
             closed(&actor.engine);

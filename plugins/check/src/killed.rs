@@ -79,13 +79,13 @@ pub(crate) fn setting_aside(judge: &Judge) {
 }
 
 pub(crate) fn replacing(judge: &Judge) {
-    let place = temp_dir();
+    let scratch = temp_dir();
     let plan = |_, history: &mut History| {
         let replacement = history.replacement();
         history.add([replacement]);
         Kill::DuringTheLastStep
     };
-    interrupt_often(judge, &place.path().join("data"), is_acknowledged, || {}, plan);
+    interrupt_often(judge, &scratch.path().join("data"), is_acknowledged, || {}, plan);
 }
 
 /// Ends a history with one of the calls that must be durable. Each of them is last in some round.
@@ -243,14 +243,14 @@ fn is_acknowledged(step: &Step) -> bool {
 
 /// Like [`interrupt_often`], but only the process is killed, at any step. `add_steps` is called until there are enough.
 fn kill_often(judge: &Judge, add_steps: impl Fn(&mut History)) {
-    let place = temp_dir();
+    let scratch = temp_dir();
     let plan = |_, history: &mut History| {
         while history.steps.len() < STEPS {
             add_steps(history);
         }
         Kill::Anywhere
     };
-    interrupt_often(judge, &place.path().join("data"), is_acknowledged, || {}, plan);
+    interrupt_often(judge, &scratch.path().join("data"), is_acknowledged, || {}, plan);
 }
 
 /// Starts a writer with the steps that `plan` adds for a round, kills it, calls `after_kill`, and checks the store;

@@ -23,8 +23,8 @@ const REMOVALS: i32 = 16;
 /// Steps overwrite their memory after each completion. So this only has to read everything after each of them.
 pub(crate) fn lent_memory(judge: &Judge) {
     let history = History::every_change(Abilities::of(&judge.subject));
-    let place = temp_dir();
-    let mut actor = Actor::start(&judge.subject, &place.path().join("data"));
+    let scratch = temp_dir();
+    let mut actor = Actor::start(&judge.subject, &scratch.path().join("data"));
     let mut expected = Expected::default();
     for step in &history.steps {
         actor.must(step);
@@ -42,8 +42,8 @@ fn one_run(at: i64) -> ReadRange {
 
 /// The next call uses the memory of the previous one's arguments. All results are held while the log changes and closes.
 pub(crate) fn pending_calls(judge: &Judge) {
-    let place = temp_dir();
-    let engine = started(judge, &place.path().join("data"));
+    let scratch = temp_dir();
+    let engine = started(judge, &scratch.path().join("data"));
     let shape = |base| Shape { base, records: 1, epoch: 0, time: base, bytes: 100 + base as usize };
     let key = |number: i64| format!("key {number}");
     let value = |number: i64| format!("value {number}");
@@ -97,8 +97,8 @@ pub(crate) fn pending_calls(judge: &Judge) {
 
 /// Removes runs while reads of them are pending, and appends others in their place.
 pub(crate) fn removed_while_read(judge: &Judge) {
-    let place = temp_dir();
-    let engine = started(judge, &place.path().join("data"));
+    let scratch = temp_dir();
+    let engine = started(judge, &scratch.path().join("data"));
     let run = |base, epoch| run_of(base, 1, epoch, base, 300);
     block_on(async {
         let log = Log::open(&engine, 1).await;

@@ -48,8 +48,8 @@ fn restarted(judge: &Judge, engine: PluginEngine, directory: &Path) -> PluginEng
 
 /// Compares an engine on a copy of the files, which are as a kill leaves them.
 fn examine_copy(judge: &Judge, directory: &Path, expected: &Expected) {
-    let place = temp_dir();
-    let copy = place.path().join("data");
+    let scratch = temp_dir();
+    let copy = scratch.path().join("data");
     copy_tree_in_use(directory, &copy).unwrap_or_else(|error| panic!("the files cannot be copied: {error}"));
     situation("The engine was started on a copy of the files of an open log, as a kill leaves them.");
     let engine = started(judge, &copy);
@@ -66,8 +66,8 @@ pub(crate) fn numbers(judge: &Judge) {
     let abilities = Abilities::of(&judge.subject);
     let lasts = abilities.survives != Survives::Nothing;
     for (offset, epoch, time) in BEGINNINGS {
-        let place = temp_dir();
-        let directory = place.path().join("data");
+        let scratch = temp_dir();
+        let directory = scratch.path().join("data");
         let mut actor = Actor::start(&judge.subject, &directory);
         let mut history = History { epoch, time, ..History::after(Expected::default(), 1) };
         let mut check = |history: &mut History, is_copied: bool| {
@@ -123,8 +123,8 @@ fn short_log(has_segments: bool) -> History {
 /// Truncates a short log at each of its offsets, at either end, and goes on from there.
 pub(crate) fn borders(judge: &Judge) {
     let has_segments = Abilities::of(&judge.subject).segments;
-    let place = temp_dir();
-    let mut actor = Actor::start(&judge.subject, place.path());
+    let scratch = temp_dir();
+    let mut actor = Actor::start(&judge.subject, scratch.path());
     let whole = short_log(has_segments).model().clone();
     let prefixes = (whole.start + 1..=whole.end).map(Step::Prefix);
     let suffixes = (whole.start..whole.end).filter(|at| whole.is_boundary(*at)).map(Step::Suffix);
@@ -185,8 +185,8 @@ async fn examine_all(engine: &PluginEngine, models: &BTreeMap<LogId, Model>, emp
 
 pub(crate) fn names(judge: &Judge) {
     let sets_aside = Abilities::of(&judge.subject).sets_aside;
-    let place = temp_dir();
-    let directory = place.path().join("data");
+    let scratch = temp_dir();
+    let directory = scratch.path().join("data");
     let engine = started(judge, &directory);
     let ids = similar_ids();
     let empty: Vec<_> = (0..MANY_LOGS).map(|partition| LogId { topic: TopicId([0xee; 16]), partition }).collect();
@@ -297,8 +297,8 @@ async fn many_segments(engine: &PluginEngine) -> Model {
 }
 
 pub(crate) fn sizes(judge: &Judge) {
-    let place = temp_dir();
-    let directory = place.path().join("data");
+    let scratch = temp_dir();
+    let directory = scratch.path().join("data");
     let engine = started(judge, &directory);
     let mut large = Model::default();
     large_runs(engine.capabilities().run_bytes_max).into_iter().for_each(|run| large.append(run));

@@ -28,7 +28,7 @@ const CALLS: usize = 4;
 
 /// The compiled library.
 pub(crate) struct SlowDisk {
-    _place: TempDir,
+    _scratch: TempDir,
     library: PathBuf,
 }
 
@@ -36,14 +36,14 @@ impl SlowDisk {
     /// # Errors
     /// The reason why rules that need it cannot be checked.
     pub fn build() -> Result<Self, String> {
-        let place = tempfile::tempdir().map_err(|error| error.to_string())?;
-        let (source, library) = (place.path().join("slow_disk.c"), place.path().join("slow_disk.so"));
+        let scratch = tempfile::tempdir().map_err(|error| error.to_string())?;
+        let (source, library) = (scratch.path().join("slow_disk.c"), scratch.path().join("slow_disk.so"));
         std::fs::write(&source, SOURCE).map_err(|error| error.to_string())?;
         // The machine that checks a plug-in may have an older compiler than the one that has built chronik.
         let mut compiler = Command::new("cc");
         compiler.args(["-std=c11", "-O1", "-w", "-fPIC", "-shared", "-o"]).arg(&library).arg(&source).arg("-ldl");
         match compiler.output() {
-            Ok(output) if output.status.success() => Ok(Self { _place: place, library }),
+            Ok(output) if output.status.success() => Ok(Self { _scratch: scratch, library }),
             _ => Err("it needs a C compiler named cc, to build a library that makes syncs slow or fail".to_owned()),
         }
     }

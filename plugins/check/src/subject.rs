@@ -99,14 +99,14 @@ impl Apart {
 
 /// Whether this user may mount such a device.
 pub(crate) fn may_mount(apart: Apart) -> bool {
-    let Ok(place) = tempfile::tempdir() else { return false };
+    let Ok(scratch) = tempfile::tempdir() else { return false };
     let mount: &[&str] = match apart {
         Apart::Memory => &["mount", "-t", "tmpfs", "-o", "size=64k", "chronik-may-mount"],
         Apart::Disk => {
             &["sh", "-ec", "truncate -s 16M $0/image; mkfs.ext4 -q -F $0/image; mount -t ext4 -o loop $0/image $0"]
         }
     };
-    let mounted = Command::new("unshare").args(apart.arguments()).args(mount).arg(place.path()).output();
+    let mounted = Command::new("unshare").args(apart.arguments()).args(mount).arg(scratch.path()).output();
     mounted.is_ok_and(|output| output.status.success())
 }
 

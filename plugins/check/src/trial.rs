@@ -126,8 +126,8 @@ impl Introduced {
 /// # Errors
 /// As for a broker that uses the plug-in.
 pub fn introduce(subject: &Subject) -> Result<Introduced, TrialError> {
-    let place = tempfile::tempdir()?;
-    let engine = subject.start(&place.path().join("data")).map_err(|error| TrialError::Unusable(whole(&error)))?;
+    let scratch = tempfile::tempdir()?;
+    let engine = subject.start(&scratch.path().join("data")).map_err(|error| TrialError::Unusable(whole(&error)))?;
     let is = engine.capabilities();
     let introduced = Introduced {
         info: engine.info().clone(),
@@ -305,8 +305,8 @@ struct Ended {
 /// Runs a command until it ends and returns its output, or `None` if it had to be killed. Then deletes its temporary
 /// files, including those that the process could not delete or that its plug-in still wrote to.
 fn ended(command: &mut Command) -> io::Result<Option<Ended>> {
-    let place = tempfile::tempdir()?;
-    let mut child = command.env("TMPDIR", place.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+    let scratch = tempfile::tempdir()?;
+    let mut child = command.env("TMPDIR", scratch.path()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let (said, heard) = channel();
     let listen = |pipe: Option<Box<dyn Read + Send>>| {
         let said = said.clone();
@@ -334,7 +334,7 @@ fn ended(command: &mut Command) -> io::Result<Option<Ended>> {
     }
     let status = child.wait()?;
     let text = |listener: thread::JoinHandle<String>| listener.join().unwrap_or_default();
-    let calls = last_calls(place.path(), child.id());
-    let recent_calls = recent_calls_in_words(place.path(), child.id());
+    let calls = last_calls(scratch.path(), child.id());
+    let recent_calls = recent_calls_in_words(scratch.path(), child.id());
     Ok(Some(Ended { status, said: text(out), words: text(err), calls, recent_calls }))
 }

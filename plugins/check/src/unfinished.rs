@@ -19,8 +19,8 @@ const RECORDS: i64 = 1500;
 const STARTS: u64 = 8;
 
 pub(crate) fn replacement(judge: &Judge) {
-    let place = temp_dir();
-    let mut actor = Actor::start(&judge.subject, place.path());
+    let scratch = temp_dir();
+    let mut actor = Actor::start(&judge.subject, scratch.path());
     let mut history = History::after(Expected::default(), 1);
     let replaced = Shape { base: 0, records: RECORDS, epoch: 0, time: 0, bytes: 100 };
     history.append(replaced);
@@ -38,7 +38,7 @@ pub(crate) fn replacement(judge: &Judge) {
     situation("The engine was started on a copy of the files before replace_commit, as a kill leaves them.");
     for start in 0..STARTS {
         let copy = temp_dir();
-        copy_tree_in_use(place.path(), copy.path())
+        copy_tree_in_use(scratch.path(), copy.path())
             .unwrap_or_else(|error| panic!("the files cannot be copied: {error}"));
         let mut later = History::after(history.expected.clone(), start);
         later.add([Step::Roll]);

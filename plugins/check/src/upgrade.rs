@@ -28,9 +28,9 @@ fn check(judge: &Judge) {
     let (earlier, mut as_earlier) = (Subject { library: file.into(), ..judge.subject.clone() }, judge.again.clone());
     as_earlier.arguments.iter_mut().filter(|it| **it == judge.subject.library).for_each(|it| it.clone_from(file));
     for is_closed in [false, true] {
-        let place = temp_dir();
+        let scratch = temp_dir();
         let mut history = History::after(Expected::default(), 1);
-        let directory = place.path().join("data");
+        let directory = scratch.path().join("data");
         for (number, writer) in [(2, &as_earlier), (3, &judge.again)] {
             run_and_kill(&mut writer.command(&writer_of(&directory)), &steps(&mut history, number));
             if is_closed

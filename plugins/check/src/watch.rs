@@ -88,7 +88,7 @@ struct Watched {
     progress: Progress,
     points: Vec<Point>,
     /// Whether each system call is a point. If not, the files are only read for syncs and between steps.
-    notes_calls: bool,
+    records_calls: bool,
     /// The fault, and the number of calls before it.
     fault: Option<(usize, Fault)>,
     /// The call that has had the fault.
@@ -98,15 +98,15 @@ struct Watched {
     delays_next_sync: bool,
     delayed_sync: Option<DelayedSync>,
     /// Why the points do not describe the engine.
-    obstacle: Option<String>,
+    blocker: Option<String>,
 }
 
 impl Watched {
-    fn note(&mut self, call: Option<SystemCall>) {
+    fn record(&mut self, call: Option<SystemCall>) {
         if self.points.len() >= POINTS_MAX {
-            self.obstacle = Some(format!("the engine makes more than {POINTS_MAX} system calls for a few changes"));
+            self.blocker = Some(format!("the engine makes more than {POINTS_MAX} system calls for a few changes"));
         }
-        if self.obstacle.is_some() {
+        if self.blocker.is_some() {
             return;
         }
         let is_read = matches!(call, Some(SystemCall { effect: Effect::Read(_), .. }));
@@ -123,7 +123,7 @@ impl Watched {
                 synced_next,
                 is_reported: false,
             }),
-            Err(error) => self.obstacle = Some(format!("the engine's files cannot be read at each call: {error}")),
+            Err(error) => self.blocker = Some(format!("the engine's files cannot be read at each call: {error}")),
         }
     }
 
@@ -172,13 +172,14 @@ impl Watched {
             }
             Effect::Rename | Effect::SyncAll => stopped.name().to_owned(),
             Effect::Hidden => {
-                self.obstacle = Some(format!("the engine uses {}, whose writes cannot be seen", stopped.name()));
+                self.blocker = Some(format!("the engine uses {}, whose writes cannot be seen", stopped.name()));
                 return pass(stopped, &effect);
             }
         };
         let call = SystemCall { effect, in_words };
-        if self.notes_calls || is_sync(&call.effect) || matches!(call.effect, Effect::Write { is_durable: true, .. }) {
-            self.note(Some(call.clone()));
+        if self.records_calls || is_sync(&call.effect) || matches!(call.effect, Effect::Write { is_durable: true, .. })
+        {
+            self.record(Some(call.clone()));
         }
         if let Some(answer) = self.fault_of(&call) {
             return stopped.answer(answer);
@@ -193,7 +194,7 @@ impl Watched {
             _ => Ok(()),
         };
         if let Err(error) = synced {
-            self.obstacle = Some(format!("a file of the engine that has no name cannot be read: {error}"));
+            self.blocker = Some(format!("a file of the engine that has no name cannot be read: {error}"));
         }
         if is_sync(&call.effect) && std::mem::take(&mut self.delays_next_sync) {
             let (end, ended) = channel();
@@ -245,8 +246,8 @@ impl Watch {
         let watch = Self { watched: Arc::default(), step_ends };
         let shared = watch.watched.clone();
         thread::spawn(move || {
-            for _noted in requests {
-                locked(&shared).iter_mut().for_each(|watched| watched.note(None));
+            for _recorded in requests {
+                locked(&shared).iter_mut().for_each(|watched| watched.record(None));
             }
         });
         let shared = watch.watched.clone();
@@ -266,20 +267,20 @@ impl Watch {
     }
 
     /// Writes the files to an empty directory, and watches it.
-    pub fn begin(&self, directory: &Path, files: &Files, notes_calls: bool) {
+    pub fn begin(&self, directory: &Path, files: &Files, records_calls: bool) {
         let scanner = Scanner::resume(directory, files);
         let scanner = scanner.unwrap_or_else(|error| panic!("the files cannot be written: {error}"));
         *locked(&self.watched) = Some(Watched {
             scanner,
             progress: Progress::default(),
             points: Vec::new(),
-            notes_calls,
+            records_calls,
             fault: None,
             failed: None,
             next_write: None,
             delays_next_sync: false,
             delayed_sync: None,
-            obstacle: None,
+            blocker: None,
         });
     }
 
@@ -290,8 +291,8 @@ impl Watch {
     /// Records a point between two steps.
     pub fn end_step(&self, progress: Progress) {
         self.begin_step(progress);
-        let (noted, wait) = channel();
-        let _the_thread_ends_with_the_watch = self.step_ends.send(noted);
+        let (recorded, wait) = channel();
+        let _the_thread_ends_with_the_watch = self.step_ends.send(recorded);
         let _it_is_dropped = wait.recv();
     }
 
@@ -326,7 +327,7 @@ impl Watch {
 
     /// Records that the engine has just reported this progress, without the delayed sync. Records nothing if that may
     /// have returned, or if other calls have followed it.
-    pub fn note_reported(&self, progress: Progress) {
+    pub fn record_reported(&self, progress: Progress) {
         self.with(|watched| {
             let is_last = |sync: &DelayedSync| sync.since.elapsed() < DELAY_MAX && sync.points == watched.points.len();
             if let Some(point) = watched.points.last().filter(|_| watched.delayed_sync.as_ref().is_some_and(is_last)) {
@@ -346,7 +347,7 @@ impl Watch {
     pub fn end(&self) -> Vec<Point> {
         let watched = locked(&self.watched).take();
         match watched {
-            Some(Watched { obstacle: Some(why), .. }) => skip(why),
+            Some(Watched { blocker: Some(why), .. }) => skip(why),
             Some(Watched { points, .. }) => points,
             None => Vec::new(),
         }

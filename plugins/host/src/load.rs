@@ -77,7 +77,7 @@ struct Verified<'a> {
     file: File,
     is: Metadata,
     /// Its path at the time of the check.
-    place: PathBuf,
+    resolved: PathBuf,
     content: Vec<u8>,
 }
 
@@ -103,8 +103,8 @@ impl<'a> Verified<'a> {
         trusted(path, &is)?;
         // Whoever can write to the directory can replace this file. The path may be a link, so the directory of the
         // opened file is checked.
-        let place = platform::place_of(&file, path).map_err(unreadable)?;
-        if let Some(directory) = place.parent() {
+        let resolved = platform::resolved_path(&file, path).map_err(unreadable)?;
+        if let Some(directory) = resolved.parent() {
             let is = directory.metadata().map_err(unreadable)?;
             if is.mode() & STICKY == 0 {
                 trusted(directory, &is)?;
@@ -120,18 +120,18 @@ impl<'a> Verified<'a> {
             }
         }
         is_library(path, &content)?;
-        Ok(Self { path, file, is, place, content })
+        Ok(Self { path, file, is, resolved, content })
     }
 
     fn load(self) -> Result<ck_entry, NotLoaded> {
-        let Self { path, file, is, place, content } = self;
+        let Self { path, file, is, resolved, content } = self;
         let mut loaded = LOADED.lock().unwrap_or_else(PoisonError::into_inner);
         let (device, inode, changed) = (is.dev(), is.ino(), (is.ctime(), is.ctime_nsec()));
         if let Some(known) = loaded.iter().find(|one| (one.device, one.inode, one.changed) == (device, inode, changed))
         {
             return Ok(known.entry);
         }
-        let name = platform::name_for_loader(&file, place, &content).map_err(|why| NotLoaded::Loader {
+        let name = platform::name_for_loader(&file, resolved, &content).map_err(|why| NotLoaded::Loader {
             path: path.to_owned(),
             why,
             by_origin: false,
@@ -216,8 +216,8 @@ mod tests {
     #[test]
     #[cfg(target_os = "linux")]
     fn the_loaders_message_is_reported() {
-        let place = tempfile::tempdir().expect("a directory");
-        let build = |name: &str, code: &str, arguments: &[&str]| build(place.path(), name, code, arguments);
+        let scratch = tempfile::tempdir().expect("a directory");
+        let build = |name: &str, code: &str, arguments: &[&str]| build(scratch.path(), name, code, arguments);
         let told = |library: &Path| match load(library, None) {
             Err(why) => why.to_string(),
             Ok(_) => panic!("{} is loaded", library.display()),
@@ -232,7 +232,7 @@ mod tests {
         );
 
         build("helper", "long helps(void) { return 1; }\n", &[]);
-        let beside = place.path().display().to_string();
+        let beside = scratch.path().display().to_string();
         let with_helper = ["-L", &beside, "-lhelper"];
         let why = told(&build("needing", &entry, &with_helper));
         assert!(why.contains("libhelper.so: cannot open shared object file") && !why.contains("ORIGIN"), "{why}");
@@ -247,13 +247,13 @@ mod tests {
 
     #[test]
     fn the_verified_file_is_loaded_even_if_its_path_is_replaced() {
-        let place = tempfile::tempdir().expect("a directory");
+        let scratch = tempfile::tempdir().expect("a directory");
         let sum = |path: &Path| {
             let sum = digest(&SHA256, &fs::read(path).expect("it is there"));
             <[u8; 32]>::try_from(sum.as_ref()).expect("of that length")
         };
         for (number, swap) in [(11, "renamed over it"), (21, "removed"), (31, "replaced by a link")] {
-            let (right, wrong) = (library(place.path(), number), library(place.path(), number + 1));
+            let (right, wrong) = (library(scratch.path(), number), library(scratch.path(), number + 1));
             let pinned = sum(&right);
             let verified = Verified::of(&right, Some(pinned)).expect("it is what it should be");
             match swap {
@@ -277,8 +277,8 @@ mod tests {
 
     #[test]
     fn a_library_is_loaded_once_and_never_unloaded() {
-        let place = tempfile::tempdir().expect("a directory");
-        let library = library(place.path(), 41);
+        let scratch = tempfile::tempdir().expect("a directory");
+        let library = library(scratch.path(), 41);
         #[cfg(all(target_os = "linux", not(feature = "portable")))]
         let name = fs::canonicalize(&library).expect("it is there").display().to_string();
         #[cfg(all(target_os = "linux", not(feature = "portable")))]

@@ -280,7 +280,7 @@ fn closed_logs_are_released_when_others_are_opened() {
 }
 
 #[test]
-fn a_device_without_a_size_has_unknown_room() {
+fn a_device_without_a_size_has_unknown_free_space() {
     for (options, bytes) in [("{}", Some(MEMORY_BYTES)), ("no size", None)] {
         let temp_dir = tempfile::tempdir().expect("a directory");
         let engine = start_with(HostMinor::Own, options, temp_dir.path());

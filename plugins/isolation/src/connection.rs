@@ -39,7 +39,7 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// After the engine had no free space, appends are refused for this long, or until it has more space.
 const FULL_FOR: Duration = Duration::from_secs(10);
 /// The increase of free space after which appends are accepted again.
-const ROOM_BYTES: u64 = 1 << 20;
+const FREED_BYTES_MIN: u64 = 1 << 20;
 
 pub(crate) type Answer = Result<Message, Failure>;
 pub(crate) type Then = Box<dyn FnOnce(Answer) + Send>;
@@ -309,11 +309,12 @@ impl Connection {
             }
             Kind::Usage => {
                 let now = message.usage();
-                let has_room = |then: &Usage| {
+                let has_space = |then: &Usage| {
                     now.bytes < then.bytes
-                        || now.device_free_bytes > then.device_free_bytes.map(|free| free.saturating_add(ROOM_BYTES))
+                        || now.device_free_bytes
+                            > then.device_free_bytes.map(|free| free.saturating_add(FREED_BYTES_MIN))
                 };
-                calls.full.take_if(|(_, then)| has_room(then));
+                calls.full.take_if(|(_, then)| has_space(then));
                 calls.usage = now;
             }
             _ => {
@@ -323,7 +324,7 @@ impl Connection {
                 match (waiting.kind, &answer) {
                     (Kind::Close, _) | (Kind::Open, Err(_)) => drop(calls.logs.remove(&waiting.log)),
                     (Kind::Append, Ok(_)) => calls.has_stored_records = true,
-                    (Kind::Append, Err(why)) if why.code == Code::NoRoom => {
+                    (Kind::Append, Err(why)) if why.code == Code::NoSpace => {
                         calls.full = Some((calls.clock, calls.usage))
                     }
                     _ => {}

@@ -13,7 +13,7 @@ numbered! {
         /// The log must be opened again.
         Failed,
         /// Like `Failed`. The engine had no free space for an append that the broker had already accepted.
-        NoRoom,
+        NoSpace,
         Closed,
         Full,
         Io,
@@ -76,7 +76,7 @@ impl From<Failure> for WalError {
         match code {
             Code::OutOfRange => Self::OutOfRange { start: first, end: second },
             Code::Corrupt => Self::Corrupt { offset: first },
-            Code::Failed | Code::NoRoom => Self::Failed(Cause::new(text)),
+            Code::Failed | Code::NoSpace => Self::Failed(Cause::new(text)),
             Code::Closed => Self::Closed,
             Code::Full => Self::Full,
             _ => Self::Io(Cause::new(text)),

@@ -31,8 +31,8 @@ pub(crate) struct RemoteLog {
 }
 
 /// Records the first failure that lasts until the log is opened again.
-fn note(mirror: &Mutex<Mirror>, why: Failure) -> WalError {
-    if matches!(why.code, Code::Failed | Code::NoRoom) {
+fn record_failure(mirror: &Mutex<Mirror>, why: Failure) -> WalError {
+    if matches!(why.code, Code::Failed | Code::NoSpace) {
         lock(mirror).failed.get_or_insert_with(|| why.clone());
     }
     why.into()
@@ -78,7 +78,8 @@ impl RemoteLog {
         decode: impl FnOnce(Message) -> Result<T, WalError> + Send + 'static,
     ) -> Started<Result<T, WalError>> {
         let mirror = self.mirror.clone();
-        let then = move |answer: Answer| done.complete(answer.map_err(|why| note(&mirror, why)).and_then(decode));
+        let then =
+            move |answer: Answer| done.complete(answer.map_err(|why| record_failure(&mirror, why)).and_then(decode));
         match self.send(request, change, Box::new(then)) {
             Ok(()) => Started::Later,
             Err(why) => Started::Now(Err(why.into())),
@@ -132,7 +133,7 @@ impl Wal for RemoteLog {
         let of_log = self.mirror.clone();
         let then = move |answer: Answer| {
             let appended = answer.map(|answer| Appended { written_end: Offset(answer.words[0]) });
-            done.complete(appended.map_err(|why| note(&of_log, why)));
+            done.complete(appended.map_err(|why| record_failure(&of_log, why)));
         };
         let request = Message { log: self.number, ..Message::of_run(Kind::Append, run) };
         match mirror.failed.clone().map_or_else(|| self.connection.queue(request, Box::new(then)), Err) {
@@ -161,7 +162,7 @@ impl Wal for RemoteLog {
             let Some(why) = verify.and_then(|verify| verify(from, &chunk).err()) else { return Ok(chunk) };
             let why = format!("the storage plug-in returned wrong records for a read from offset {from}: {why}");
             tracing::error!(target: "chronik_api::isolation::log", log = %id, "{why}; the log is out of service");
-            note(&mirror, Failure::failed(why));
+            record_failure(&mirror, Failure::failed(why));
             Err(WalError::Corrupt { offset: chunk.base })
         })
     }

@@ -132,7 +132,7 @@ impl WalEngine for Process {
     }
 
     async fn list(&self) -> Result<Vec<LogId>, EngineError> {
-        let _turn = self.logs.lock().await;
+        let _guard = self.logs.lock().await;
         let listed = self.owner.ask(Message::new(Kind::List, &[])).await;
         Ok(listed.map_err(|why| why.of_engine("listing logs in the process of their engine", LogId::default()))?.logs())
     }

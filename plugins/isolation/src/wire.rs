@@ -231,7 +231,7 @@ impl Outgoing {
     pub fn push(&mut self, Message { kind, number, log, words, bytes }: Message) {
         let mut head = [0; HEAD_BYTES];
         let all = [kind as i64, number as i64, log as i64, bytes.len() as i64].into_iter().chain(words);
-        head.as_chunks_mut::<8>().0.iter_mut().zip(all).for_each(|(place, word)| *place = word.to_ne_bytes());
+        head.as_chunks_mut::<8>().0.iter_mut().zip(all).for_each(|(slot, word)| *slot = word.to_ne_bytes());
         self.messages.push_back((head, bytes));
     }
 
@@ -310,7 +310,7 @@ impl Incoming {
             return Ok(None);
         };
         let mut all = [0; HEAD_BYTES / 8];
-        all.iter_mut().zip(decode_words(head)).for_each(|(place, word)| *place = word);
+        all.iter_mut().zip(decode_words(head)).for_each(|(slot, word)| *slot = word);
         let [kind, number, log, length, words @ ..] = all;
         let known = Kind::of(kind).zip(usize::try_from(length).ok().filter(|length| *length <= BYTES_MAX));
         let invalid = || io::Error::other(format!("a message of kind {kind} with {length} bytes"));

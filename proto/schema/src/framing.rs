@@ -15,8 +15,8 @@ pub const KEY_HEADER: &str = "__key_schema_id";
 /// The header that names the schema of the record's value.
 pub const VALUE_HEADER: &str = "__value_schema_id";
 
-const NUMBER_MARK: u8 = 0;
-const GUID_MARK: u8 = 1;
+const NUMBER_MAGIC: u8 = 0;
+const GUID_MAGIC: u8 = 1;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SchemaId {
@@ -29,8 +29,8 @@ impl SchemaId {
     /// The bytes that stand before the payload, or in the header.
     pub fn prefix(self) -> Vec<u8> {
         match self {
-            Self::Number(number) => [&[NUMBER_MARK][..], &number.to_be_bytes()].concat(),
-            Self::Guid(guid) => [&[GUID_MARK][..], guid.as_bytes()].concat(),
+            Self::Number(number) => [&[NUMBER_MAGIC][..], &number.to_be_bytes()].concat(),
+            Self::Guid(guid) => [&[GUID_MAGIC][..], guid.as_bytes()].concat(),
         }
     }
 }
@@ -49,7 +49,7 @@ impl fmt::Display for SchemaId {
 pub enum FramingError {
     Empty,
     /// The first byte, which is neither 0 nor 1.
-    UnknownMark(u8),
+    UnknownMagic(u8),
     TooShort {
         bytes: usize,
         needed: usize,
@@ -62,7 +62,7 @@ impl fmt::Display for FramingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Empty => f.write_str("it has no schema id: it is empty"),
-            Self::UnknownMark(byte) => write!(f, "it has no schema id: its first byte is {byte:#04x}, not 0 or 1"),
+            Self::UnknownMagic(byte) => write!(f, "it has no schema id: its first byte is {byte:#04x}, not 0 or 1"),
             Self::TooShort { bytes, needed } => {
                 write!(f, "it has no schema id: that takes {needed} bytes, and it has {bytes}")
             }
@@ -78,15 +78,15 @@ impl Error for FramingError {}
 pub fn split(bytes: &[u8]) -> Result<(SchemaId, &[u8]), FramingError> {
     let too_short = |needed| FramingError::TooShort { bytes: bytes.len(), needed };
     match bytes {
-        [NUMBER_MARK, rest @ ..] => {
+        [NUMBER_MAGIC, rest @ ..] => {
             let (number, payload) = rest.split_first_chunk().ok_or(too_short(5))?;
             Ok((SchemaId::Number(i32::from_be_bytes(*number)), payload))
         }
-        [GUID_MARK, rest @ ..] => {
+        [GUID_MAGIC, rest @ ..] => {
             let (guid, payload) = rest.split_first_chunk().ok_or(too_short(17))?;
             Ok((SchemaId::Guid(Guid::from_bytes(*guid)), payload))
         }
-        [other, ..] => Err(FramingError::UnknownMark(*other)),
+        [other, ..] => Err(FramingError::UnknownMagic(*other)),
         [] => Err(FramingError::Empty),
     }
 }
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn other_bytes_are_refused_with_the_reason() {
         assert_eq!(split(b""), Err(FramingError::Empty));
-        assert_eq!(split(b"{}"), Err(FramingError::UnknownMark(b'{')));
+        assert_eq!(split(b"{}"), Err(FramingError::UnknownMagic(b'{')));
         assert_eq!(split(&[0; 4]), Err(FramingError::TooShort { bytes: 4, needed: 5 }));
         assert_eq!(split(&[1; 16]), Err(FramingError::TooShort { bytes: 16, needed: 17 }));
     }

@@ -197,12 +197,12 @@ impl Runs {
 
     pub fn segments(&self) -> Vec<SegmentInfo> {
         let last = self.segments.len().saturating_sub(1);
-        let info = |(place, segment): (usize, &Segment)| SegmentInfo {
+        let info = |(index, segment): (usize, &Segment)| SegmentInfo {
             base: segment.base,
             end: segment.runs.last().map_or(segment.base, |run| run.next_offset),
             bytes: segment.runs.bytes(),
             max_timestamp: segment.runs.iter().map(|run| run.max_timestamp).max().unwrap_or(Timestamp::NONE),
-            sealed: place < last,
+            sealed: index < last,
         };
         self.segments.iter().enumerate().map(info).collect()
     }
@@ -232,15 +232,15 @@ impl Runs {
     /// Puts these runs in the place of the segments, if they are still there.
     pub fn replace(&mut self, replaced: &Replaced, runs: RunList) -> Result<(), OutOfRange> {
         let numbers = &replaced.numbers;
-        let place = self.segments.iter().position(|segment| Some(&segment.number) == numbers.first());
-        let place = place.ok_or(OutOfRange)?;
-        let there = self.segments.range(place..).take(numbers.len()).map(|segment| &segment.number);
+        let index = self.segments.iter().position(|segment| Some(&segment.number) == numbers.first());
+        let index = index.ok_or(OutOfRange)?;
+        let there = self.segments.range(index..).take(numbers.len()).map(|segment| &segment.number);
         if !there.eq(numbers) {
             return Err(OutOfRange);
         }
-        self.segments.drain(place..place + numbers.len());
+        self.segments.drain(index..index + numbers.len());
         let segment = Segment { runs, ..self.new_segment(replaced.range.start) };
-        self.segments.insert(place, segment);
+        self.segments.insert(index, segment);
         self.count();
         Ok(())
     }

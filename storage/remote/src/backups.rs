@@ -109,7 +109,7 @@ async fn create(store: Arc<Store>, key: String, content: Bytes) -> Result<Option
         }
     });
     if let Some(written) = written.await? {
-        store.note_version(written.version.as_deref());
+        store.record_object_version(written.version.as_deref());
         return Ok(None);
     }
     match store.get(&key, None).await {

@@ -83,10 +83,10 @@ impl Cache {
         (state.position, state.writes) = (position + bytes, state.writes + 1);
         let clearings = state.clearings;
         Some(move || {
-            let place = cache.write(position % cache.bytes, &content).ok().map(|()| (position, content.len()));
+            let entry = cache.write(position % cache.bytes, &content).ok().map(|()| (position, content.len()));
             let mut state = cache.state();
             state.writes -= 1;
-            state.chunks.entry(id).and_modify(|known| *known = place);
+            state.chunks.entry(id).and_modify(|known| *known = entry);
             if state.clearings != clearings {
                 drop(state);
                 // The next clearing removes a file that stays now.

@@ -130,7 +130,7 @@ fn write(file: File, content: &[u8], progress: &Progress) -> io::Result<()> {
                 outcome => outcome?,
             }
             written += part.len();
-            progress.note();
+            progress.record();
         }
         set_direct(&file, false)?;
     }

@@ -71,7 +71,7 @@ impl HttpService for Http {
         let mut response = self.client.request(request).await.map_err(|why| {
             HttpError::new(if why.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request }, why)
         })?;
-        progress.note();
+        progress.record();
         // Some servers ignore the range if the object is empty.
         let is_empty = response.headers().get(CONTENT_LENGTH).is_some_and(|length| length == "0");
         if has_range && is_empty && response.status() == StatusCode::OK {
@@ -116,7 +116,7 @@ impl<B: Body<Data = Bytes> + Unpin> Body for Watched<B> {
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         let frame = ready!(Pin::new(&mut self.0).poll_frame(context));
-        self.1.note();
+        self.1.record();
         Poll::Ready(frame)
     }
 

@@ -196,7 +196,7 @@ impl Store {
     }
 
     /// Takes the version in the response to a write. Returns whether it is the first sign that the bucket keeps deleted objects.
-    fn note_version(&self, version: Option<&str>) -> bool {
+    fn record_object_version(&self, version: Option<&str>) -> bool {
         let is_of_garage = |id: &str| id.len() == GARAGE_VERSION_DIGITS && id.bytes().all(|it| it.is_ascii_hexdigit());
         let is_kept = self.looks_for_versions && version.is_some_and(|id| id != "null" && !is_of_garage(id));
         is_kept && !self.keeps_versions.swap(true, Ordering::Relaxed)
@@ -219,7 +219,7 @@ impl RemoteStore for Store {
         }
         let content = in_parts(&content);
         let written = self.request(|store| async move { store.put(&path, content).await }).await?;
-        if self.note_version(written.version.as_deref()) {
+        if self.record_object_version(written.version.as_deref()) {
             tracing::warn!(
                 "the bucket of remote.url keeps versions: expired records and erased topics stay there. Add a lifecycle rule \
                  that deletes noncurrent versions"

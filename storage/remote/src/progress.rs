@@ -30,7 +30,7 @@ impl Progress {
         OF_TASK.scope(self, request)
     }
 
-    pub fn note(&self) {
+    pub fn record(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 

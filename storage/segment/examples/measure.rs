@@ -51,7 +51,7 @@ fn main() -> Outcome {
                             filesystem,
                             filesystem_from_logs: 2,
                             journal_bytes,
-                            gather_wait: Duration::ZERO,
+                            coalesce_wait: Duration::ZERO,
                         };
                         for ahead in [0, 256 << 10] {
                             sync(&dir, logs, name, policy, ahead)?;

@@ -45,8 +45,8 @@ impl ReadBuffers {
         let length = bytes.next_power_of_two();
         let mut free = self.free();
         // The last one is the most likely to be in the processor's cache.
-        let place = free.iter().rposition(|buffer| buffer.len() == length);
-        let found = place.map(|place| free.remove(place));
+        let index = free.iter().rposition(|buffer| buffer.len() == length);
+        let found = index.map(|index| free.remove(index));
         drop(free);
         ReusedBuffer { bytes: found.unwrap_or_else(|| vec![0; length]), home: self.clone() }
     }

@@ -106,10 +106,10 @@ impl SpaceBudget {
     /// by its writes.
     pub fn sample(&self, disk: &dyn Disk) {
         self.since_sample_bytes.store(0, Ordering::Relaxed);
-        self.note_sample(free_bytes(disk));
+        self.record_sample(free_bytes(disk));
     }
 
-    fn note_sample(&self, free: i64) {
+    fn record_sample(&self, free: i64) {
         self.most_free_bytes.fetch_max(free.cast_unsigned(), Ordering::Relaxed);
         self.left_bytes.store(self.balance(free), Ordering::Relaxed);
     }
@@ -152,7 +152,7 @@ mod tests {
         ];
         for (samples, usable) in table {
             let budget = SpaceBudget::new(u64::MAX, 16 << 20);
-            samples.iter().for_each(|free| budget.note_sample(free << 10));
+            samples.iter().for_each(|free| budget.record_sample(free << 10));
             assert_eq!(budget.take(1, false), Err(NoSpace::Device), "{samples:?}");
             assert_eq!(budget.take(usable << 10, true), Ok(()), "{samples:?}");
             assert_eq!(budget.take(1, true), Err(NoSpace::Device), "{samples:?}");

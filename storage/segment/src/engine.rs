@@ -1,6 +1,6 @@
 //! The engine: keeps the set of logs, and opens, deletes and closes them.
 
-pub(crate) mod remains;
+pub(crate) mod quarantine;
 
 use crate::callers::ABANDONED;
 use crate::descriptors::OpenLogs;
@@ -16,7 +16,7 @@ use crate::threads::{Lane, ThreadPools, Threads};
 use async_trait::async_trait;
 use chronik_base::ids::{LogId, Offset};
 use chronik_base::pending::{Pending, Started};
-use chronik_base::wal::remains::{Name, RemainsStore};
+use chronik_base::wal::quarantine::{Name, QuarantineStore};
 use chronik_base::wal::{
     Capabilities, Cause, EngineError, OpenMode, OpenOptions, Survives, Usage, Wal, WalEngine, WalError,
 };
@@ -76,7 +76,7 @@ struct Logs {
     /// only in the journal. Those that are not `known` could not be created, and may have an empty directory.
     untrusted: BTreeSet<LogId>,
     /// The quarantined logs that may exist.
-    remains: BTreeSet<Name>,
+    quarantined: BTreeSet<Name>,
 }
 
 impl Logs {
@@ -130,14 +130,14 @@ impl SegmentEngine {
     pub fn over(disk: Arc<dyn Disk>, threads: Arc<dyn Threads>, options: SegmentOptions) -> io::Result<Self> {
         let shared = Arc::new(Shared::new(disk, threads, options)?);
         shared.journal.clear_inherited(&shared);
-        let (mut known, mut remains) = (BTreeMap::new(), BTreeSet::new());
+        let (mut known, mut quarantined) = (BTreeMap::new(), BTreeSet::new());
         for entry in shared.disk.entries(Path::new(ROOT))?.into_iter().filter(|entry| entry.is_dir) {
             if let Some(id) = log_of(&entry.name) {
                 known.insert(id, None);
             } else if is_being_deleted(&entry.name) {
                 remove_later(&shared, entry.name.into());
             } else {
-                remains.extend(Name::parse(&entry.name));
+                quarantined.extend(Name::parse(&entry.name));
             }
         }
         if !known.is_empty() {
@@ -145,7 +145,7 @@ impl SegmentEngine {
             // synced inside that directory could be lost with it.
             shared.disk.sync_dir(Path::new(ROOT))?;
         }
-        let logs = Mutex::new(Logs { known, remains, ..Logs::default() });
+        let logs = Mutex::new(Logs { known, quarantined, ..Logs::default() });
         let engine = Arc::new(Engine { shared, logs, open_locks: Arc::default(), deletions: AtomicU64::new(0) });
         let logs: Weak<Engine> = Arc::downgrade(&engine);
         // This is the only place that sets it.
@@ -216,7 +216,7 @@ impl SegmentEngine {
         let delete = move || {
             let deleted = match known {
                 Some(log) => worker.abandon(id, log).and_then(|()| worker.delete_dir(id, aside)).map(Ok),
-                None => worker.remove_remains(id, aside).map(|()| Err(EngineError::NotFound(id))),
+                None => worker.remove_quarantined(id, aside).map(|()| Err(EngineError::NotFound(id))),
             };
             drop(open_lock);
             deleted.unwrap_or_else(|error| Err(io_error(format!("deleting log {id}"), error)))
@@ -380,15 +380,15 @@ impl Engine {
     }
 
     fn set_dir_aside(&self, id: LogId) -> io::Result<Name> {
-        let name = self.new_remains(id)?;
-        match self.shared.disk.rename(Path::new(&id.to_string()), &remains::folder(name)) {
+        let name = self.new_quarantine_name(id)?;
+        match self.shared.disk.rename(Path::new(&id.to_string()), &quarantine::folder(name)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             outcome => outcome?,
         }
         self.logs().forget(id);
         self.shared.disk.sync_dir(Path::new(ROOT))?;
         // A crash may have left names in the folder that are not durable, and no start recovers quarantined logs.
-        match self.shared.disk.sync_dir(&remains::folder(name)) {
+        match self.shared.disk.sync_dir(&quarantine::folder(name)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(name),
         }
@@ -396,7 +396,7 @@ impl Engine {
 
     /// Removes the directories of a log that does not exist: its creation may have failed, or it may have been
     /// quarantined.
-    fn remove_remains(&self, id: LogId, aside: Aside) -> io::Result<()> {
+    fn remove_quarantined(&self, id: LogId, aside: Aside) -> io::Result<()> {
         if self.logs().untrusted.contains(&id) {
             self.remove_if_there(id, Path::new(&id.to_string()))?;
             self.logs().forget(id);
@@ -405,7 +405,7 @@ impl Engine {
     }
 
     fn remove_set_aside(&self, id: LogId) -> io::Result<()> {
-        self.remove_if_there(id, &remains::folder(Name { log: id, number: 0 }))
+        self.remove_if_there(id, &quarantine::folder(Name { log: id, number: 0 }))
     }
 
     fn remove_if_there(&self, id: LogId, dir: &Path) -> io::Result<()> {
@@ -474,7 +474,7 @@ impl WalEngine for SegmentEngine {
         self.set_aside_with(id, true).await.map(drop)
     }
 
-    fn remains(&self) -> Option<&dyn RemainsStore> {
+    fn quarantine(&self) -> Option<&dyn QuarantineStore> {
         Some(self)
     }
 

@@ -97,7 +97,7 @@ impl Boundary {
 
     /// Places the next frame. If it begins an extent, that has a table if `with_table` is set. An empty payload begins no
     /// table, because [`Span::begins_extent`] could then return true for a later frame of the table.
-    pub fn place(&self, payload_bytes: u32, with_table: bool) -> Span {
+    pub fn next_span(&self, payload_bytes: u32, with_table: bool) -> Span {
         let header = self.header;
         let is_large = payload_bytes > TABLE_RUN_BYTES_MAX;
         let (payload, slots) = match self.slots {
@@ -113,20 +113,20 @@ impl Boundary {
 mod tests {
     use super::*;
 
-    fn placed(runs: &[(u32, bool)]) -> Vec<Span> {
+    fn spans_of(runs: &[(u32, bool)]) -> Vec<Span> {
         let mut end = Boundary::default();
-        let place = |&(bytes, with_table)| {
-            let span = end.place(bytes, with_table);
+        let next_span = |&(bytes, with_table)| {
+            let span = end.next_span(bytes, with_table);
             assert_eq!((span.before().header, span.before().data), (end.header, end.data));
             end = span.after();
             span
         };
-        runs.iter().map(place).collect()
+        runs.iter().map(next_span).collect()
     }
 
     #[test]
     fn payloads_of_a_table_are_adjacent_until_it_is_full() {
-        let spans = placed(&[[(10, false), (100, true)].as_slice(), &[(7, false); 64]].concat());
+        let spans = spans_of(&[[(10, false), (100, true)].as_slice(), &[(7, false); 64]].concat());
         assert_eq!((spans[0].header, spans[0].payload), (0, 64));
         assert_eq!((spans[1].header, spans[1].payload), (74, 74 + 4096));
         assert!(
@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn large_and_empty_runs_begin_no_table_and_a_large_one_ends_it() {
         let large = TABLE_RUN_BYTES_MAX + 1;
-        let spans = placed(&[(large, true), (0, true), (1, true), (large, true), (1, false)]);
+        let spans = spans_of(&[(large, true), (0, true), (1, true), (large, true), (1, false)]);
         assert_eq!(spans.iter().map(|span| span.slots_after).collect::<Vec<_>>(), [0, 0, 63, 0, 0]);
         assert_eq!(spans.iter().map(Span::begins_extent).collect::<Vec<_>>(), [true, true, true, false, true]);
     }

@@ -57,7 +57,7 @@ mod tail;
 pub mod threads;
 mod unsynced;
 
-pub use engine::remains::summarize_remains;
+pub use engine::quarantine::summarize_quarantined;
 pub use engine::{SegmentEngine, StartError};
 pub use log::direct_writes;
 pub use options::{OptionsError, SegmentOptions, SyncFilesystem, SyncPolicy};

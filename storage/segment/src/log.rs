@@ -45,7 +45,7 @@ use crate::disk::Disk;
 use crate::extent::Boundary;
 use crate::segment::{RunInfo, Segment, SegmentFile, Totals};
 use crate::shared::Shared;
-use crate::tail::{Place, Tail, TailRun};
+use crate::tail::{FilePosition, Tail, TailRun};
 use crate::unsynced::Unsynced;
 use bytes::Bytes;
 use change::Change;
@@ -116,7 +116,7 @@ struct Inner {
     /// Cause of a failed append or sync. The log must be opened again to recover.
     failed: Option<Cause>,
     /// In a failed log: the position of the first ordered run that will never be written.
-    unwritten_from: Option<Place>,
+    unwritten_from: Option<FilePosition>,
     offsets: Offsets,
     /// In order. The last segment may be the one that receives appends.
     segments: VecDeque<Segment>,
@@ -452,7 +452,7 @@ impl Inner {
 
     /// End of the frames that may be read from the segment's file. The runs after it are in the tail.
     fn on_disk(&self, segment: &Segment) -> Boundary {
-        match self.tail.front().map(TailRun::place).or(self.unwritten_from) {
+        match self.tail.front().map(TailRun::position).or(self.unwritten_from) {
             Some(first) if first.segment == segment.file.number => first.before,
             Some(first) if first.base < segment.file.base => Boundary::default(),
             _ => segment.boundary,

@@ -79,7 +79,7 @@ pub struct SyncPolicy {
     pub journal_bytes: u64,
     /// Minimum time between syncs of the journal that many logs share; zero for none. It also limits how long a log
     /// with several runs in flight waits for them. A single run never waits.
-    pub gather_wait: Duration,
+    pub coalesce_wait: Duration,
 }
 
 /// Whether the engine may sync the whole file system, which delays all other writers on it. The engine never does this
@@ -131,7 +131,7 @@ impl Default for SyncPolicy {
             filesystem_from_logs: 8,
             filesystem: SyncFilesystem::default(),
             journal_bytes: 64 * MIB,
-            gather_wait: Duration::from_millis(1),
+            coalesce_wait: Duration::from_millis(1),
         }
     }
 }
@@ -166,7 +166,7 @@ const RUN_BYTES_LIMIT: u64 = 1 << 30;
 const WRITE_AHEAD_BYTES_LIMIT: u64 = 4 * MIB;
 
 /// Longer than any sync that waiting could avoid.
-const GATHER_WAIT_LIMIT: Duration = Duration::from_millis(100);
+const COALESCE_WAIT_LIMIT: Duration = Duration::from_millis(100);
 
 /// The journal is read completely at startup after a crash.
 const JOURNAL_BYTES_LIMIT: u64 = 256 * MIB;
@@ -192,9 +192,9 @@ impl SegmentOptions {
         if self.sync.journal_bytes > JOURNAL_BYTES_LIMIT {
             return Err(OptionsError::TooLarge { name: "sync.journal_bytes", max: JOURNAL_BYTES_LIMIT });
         }
-        if self.sync.gather_wait > GATHER_WAIT_LIMIT {
-            let max = GATHER_WAIT_LIMIT.as_micros() as u64;
-            return Err(OptionsError::TooLarge { name: "sync.gather_wait in microseconds", max });
+        if self.sync.coalesce_wait > COALESCE_WAIT_LIMIT {
+            let max = COALESCE_WAIT_LIMIT.as_micros() as u64;
+            return Err(OptionsError::TooLarge { name: "sync.coalesce_wait in microseconds", max });
         }
         if u64::from(self.run_bytes_max) > RUN_BYTES_LIMIT {
             return Err(OptionsError::TooLarge { name: "run_bytes_max", max: RUN_BYTES_LIMIT });

@@ -91,13 +91,13 @@ impl Files<'_> {
         let Some(((&base, &bytes), next)) = before.zip(self.header_from(below)?) else { return Ok(false) };
         let open = disk.open(&self.at(base).path())?;
         let segment = headers_through(self.at(base), &*open, bytes, Offset(i64::MAX))?;
-        let (end, remains) = (segment.boundary, bytes.saturating_sub(segment.boundary.data));
-        let is_uncut = remains > 0 || summary(*disk, &segment.file)?.is_none_or(|it| it.bytes != end.header);
+        let (end, cut_bytes) = (segment.boundary, bytes.saturating_sub(segment.boundary.data));
+        let is_uncut = cut_bytes > 0 || summary(*disk, &segment.file)?.is_none_or(|it| it.bytes != end.header);
         let was_interrupted = segment.end == next.previous_end && next.payload_crc == STAND_IN_CHECKSUM && is_uncut;
-        if !(segment.end < next.previous_end || was_interrupted) || remains > CUT_BYTES_MAX {
+        if !(segment.end < next.previous_end || was_interrupted) || cut_bytes > CUT_BYTES_MAX {
             return Ok(false);
         }
-        self.keep_remains(&*open, &segment, remains)?;
+        self.save_cut_bytes(&*open, &segment, cut_bytes)?;
         // Without it, the later segments could look like a torn tail.
         self.add_stand_in(segment.end, &next)?;
         if !segment.is_empty() {
@@ -118,14 +118,14 @@ impl Files<'_> {
         let Some((&base, &bytes)) = last.filter(|(base, _)| **base <= offset) else { return Ok(false) };
         let open = disk.open(&self.at(base).path())?;
         let segment = headers_through(self.at(base), &*open, bytes, Offset(i64::MAX))?;
-        let (end, remains) = (segment.boundary, bytes.saturating_sub(segment.boundary.data));
-        if remains == 0 && summary(*disk, &segment.file)?.is_some_and(|it| it.bytes == end.header) {
+        let (end, cut_bytes) = (segment.boundary, bytes.saturating_sub(segment.boundary.data));
+        if cut_bytes == 0 && summary(*disk, &segment.file)?.is_some_and(|it| it.bytes == end.header) {
             return Ok(false);
         }
         if !is_zeros(&*open, end.data..bytes)? && !keep(&segment.file.path(), bytes)? {
             return Ok(false);
         }
-        self.keep_remains(&*open, &segment, remains.min(CUT_BYTES_MAX))?;
+        self.save_cut_bytes(&*open, &segment, cut_bytes.min(CUT_BYTES_MAX))?;
         if segment.is_empty() {
             remove(&segment.file.path())?;
         } else {
@@ -137,7 +137,7 @@ impl Files<'_> {
     }
 
     /// Copies so many bytes after the valid frames to a file of their own.
-    fn keep_remains(&self, open: &dyn DiskFile, segment: &Segment, bytes: u64) -> io::Result<()> {
+    fn save_cut_bytes(&self, open: &dyn DiskFile, segment: &Segment, bytes: u64) -> io::Result<()> {
         if bytes == 0 {
             return Ok(());
         }
@@ -179,7 +179,7 @@ impl Files<'_> {
         }
         // With the next record's time, retention deletes the stand-in in turn.
         let (run, mut segment) = (stand_in(missing, first.max_timestamp), Segment::new(file_at(offset), offset));
-        let info = RunInfo::of(&run, Boundary::default().place(STAND_IN.len() as u32, false));
+        let info = RunInfo::of(&run, Boundary::default().next_span(STAND_IN.len() as u32, false));
         let header = FrameHeader { payload_crc: STAND_IN_CHECKSUM, ..info.header(&run.bytes, offset, run.next_offset) };
         let frame = [&header.encode(segment.file.salt)[..], &STAND_IN].concat();
         replace(disk, dir, &SegmentFile::name(offset), &frame, Durable::Now)?;

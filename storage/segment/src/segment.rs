@@ -37,7 +37,7 @@ impl SegmentFile {
     }
 
     /// A direct write is about to leave zeros after the frames.
-    pub fn note_padding(&self) {
+    pub fn record_padding(&self) {
         self.is_padded.store(true, Ordering::Relaxed);
     }
 
@@ -232,7 +232,7 @@ impl Segment {
             next_offset: next.previous_end,
             max_timestamp: Timestamp::NONE,
             epoch: next.epoch,
-            span: Boundary::default().place(0, false),
+            span: Boundary::default().next_span(0, false),
         });
         self.boundary = Boundary::between_extents(position);
         self.freed_bytes = position;

@@ -25,18 +25,18 @@ use std::time::Duration;
 
 pub struct Syncer {
     threads_max: usize,
-    gathered_max: usize,
+    coalesced_max: usize,
     /// `None` if the coalescing job reports all rounds itself.
     reports_per_job: Option<usize>,
     /// Time between a sync that many logs shared and the next write coalescing.
-    gather_wait: Duration,
+    coalesce_wait: Duration,
     /// Number of waiting logs from which the whole file system is synced; `None` if this is not allowed.
     filesystem_from_logs: Option<usize>,
     queue: Mutex<Queue>,
 }
 
 /// Maximum number of logs whose rounds begin together, for each unit of [`crate::SyncPolicy::scale`].
-const GATHERED_MAX: usize = 256;
+const COALESCED_MAX: usize = 256;
 
 /// Number of logs in one sync of the journal from which the next sync is delayed. Smaller numbers occur when a few
 /// producers each wait for their answers, and a delay does not help them.
@@ -60,7 +60,7 @@ struct Queue {
     /// Number of such shares that wait or are being reported.
     reporting: usize,
     /// A job is coalescing writes, or a delayed coalescing is scheduled.
-    gathering: bool,
+    coalescing: bool,
     running: usize,
     /// Jobs of [`Syncer::run_beside`] and [`Syncer::set_timer`] that have not begun.
     other_jobs: usize,
@@ -68,13 +68,13 @@ struct Queue {
 
 impl Queue {
     /// Whether a job or a timer will take the waiting logs when the present coalescing is complete.
-    fn is_gathering(&self) -> bool {
-        self.gathering || self.reporting > 0
+    fn is_coalescing(&self) -> bool {
+        self.coalescing || self.reporting > 0
     }
 
     /// Whether a job could begin a sync now.
     fn has_syncs(&self) -> bool {
-        let can_take_waiting = !self.waiting.is_empty() && !self.is_gathering();
+        let can_take_waiting = !self.waiting.is_empty() && !self.is_coalescing();
         can_take_waiting || !self.in_place.is_empty() || !self.direct.is_empty()
     }
 }
@@ -84,7 +84,7 @@ enum Step {
     Report(Vec<PendingRound>),
     FileSystem(VecDeque<Arc<SegmentLog>>),
     InPlace(PendingRound),
-    Gather(Vec<Arc<SegmentLog>>),
+    Coalesce(Vec<Arc<SegmentLog>>),
     Alone(Arc<SegmentLog>),
     Direct(Arc<SegmentLog>),
 }
@@ -94,9 +94,9 @@ impl Syncer {
         let policy = &options.sync;
         Self {
             threads_max: policy.threads,
-            gathered_max: GATHERED_MAX.saturating_mul(policy.scale()),
+            coalesced_max: COALESCED_MAX.saturating_mul(policy.scale()),
             reports_per_job: (policy.scale() > 1).then_some(options.reports_per_job),
-            gather_wait: policy.gather_wait,
+            coalesce_wait: policy.coalesce_wait,
             filesystem_from_logs: may_sync_filesystem.then_some(policy.filesystem_from_logs),
             queue: Mutex::default(),
         }
@@ -111,7 +111,7 @@ impl Syncer {
     pub fn add(&self, shared: &Arc<Shared>, log: Arc<SegmentLog>) {
         let mut queue = self.queue();
         queue.waiting.push_back(log);
-        if !queue.is_gathering() {
+        if !queue.is_coalescing() {
             self.start(shared, queue);
         }
     }
@@ -164,11 +164,11 @@ impl Syncer {
                     self.queue().reporting -= 1;
                 }
                 Step::FileSystem(logs) => Self::sync_all(shared, logs.into_iter().map(PendingRound::begin).collect()),
-                Step::InPlace(mut gathered) => {
-                    gathered.log.extend_round(&mut gathered.round);
-                    Self::sync_in_place(shared, gathered);
+                Step::InPlace(mut pending) => {
+                    pending.log.extend_round(&mut pending.round);
+                    Self::sync_in_place(shared, pending);
                 }
-                Step::Gather(logs) => self.gather(shared, logs),
+                Step::Coalesce(logs) => self.coalesce(shared, logs),
                 Step::Alone(log) => Self::sync_in_place(shared, PendingRound::begin(log)),
                 Step::Direct(log) => {
                     let round = log.begin_direct_round();
@@ -189,8 +189,8 @@ impl Syncer {
         if let Some(rounds) = queue.to_report.pop_front() {
             return Some(Step::Report(rounds));
         }
-        if let Some(gathered) = queue.in_place.pop_front() {
-            return Some(Step::InPlace(gathered));
+        if let Some(pending) = queue.in_place.pop_front() {
+            return Some(Step::InPlace(pending));
         }
         queue.has_direct_turn = !queue.has_direct_turn;
         if queue.has_direct_turn
@@ -205,12 +205,12 @@ impl Syncer {
             shared.journal.request(shared);
             return Some(Step::FileSystem(logs));
         }
-        if !queue.waiting.is_empty() && !queue.is_gathering() && ready {
-            queue.gathering = true;
-            let count = queue.waiting.len().min(self.gathered_max);
-            return Some(Step::Gather(queue.waiting.drain(..count).collect()));
+        if !queue.waiting.is_empty() && !queue.is_coalescing() && ready {
+            queue.coalescing = true;
+            let count = queue.waiting.len().min(self.coalesced_max);
+            return Some(Step::Coalesce(queue.waiting.drain(..count).collect()));
         }
-        let log = if queue.is_gathering() { None } else { queue.waiting.pop_front() };
+        let log = if queue.is_coalescing() { None } else { queue.waiting.pop_front() };
         if log.is_none()
             && let Some(log) = queue.direct.pop_front()
         {
@@ -239,7 +239,7 @@ impl Syncer {
 
     /// Begins the rounds of these logs, makes the small ones durable together, and queues the others to be synced in
     /// their own files.
-    fn gather(&self, shared: &Arc<Shared>, logs: Vec<Arc<SegmentLog>>) {
+    fn coalesce(&self, shared: &Arc<Shared>, logs: Vec<Arc<SegmentLog>>) {
         let rounds = logs.into_iter().map(PendingRound::begin).collect();
         // A sync of the file system also serves many medium rounds, and writes them only once.
         let (mut small, mut in_place) = shared.journal.choose(rounds, self.filesystem_from_logs.is_none());
@@ -251,13 +251,13 @@ impl Syncer {
             let JournalOutcome { mut durable, left, next_batch } = shared.journal.write(shared, small);
             batches += 1;
             if durable.len() > 1 || batches > 1 {
-                durable.iter_mut().for_each(|gathered| gathered.round.share());
+                durable.iter_mut().for_each(|pending| pending.round.share());
             }
-            let bytes: u64 = durable.iter().map(|gathered| gathered.round.bytes()).sum();
+            let bytes: u64 = durable.iter().map(|pending| pending.round.bytes()).sum();
             many = batches == 1
                 && durable.len() >= WAIT_FROM_LOGS
                 && bytes < WAIT_BELOW_BYTES
-                && !self.gather_wait.is_zero();
+                && !self.coalesce_wait.is_zero();
             self.report(shared, durable);
             in_place.extend(left);
             small = next_batch;
@@ -271,15 +271,15 @@ impl Syncer {
         let mut queue = self.queue();
         queue.in_place.extend(in_place);
         // If rounds must be synced in their own files, or the next batch is full, no extra delay is needed.
-        let waits = many && queue.in_place.is_empty() && queue.waiting.len() < self.gathered_max;
-        queue.gathering = waits;
+        let waits = many && queue.in_place.is_empty() && queue.waiting.len() < self.coalesced_max;
+        queue.coalescing = waits;
         // This job continues with one of them or coalesces the writes of the waiting logs.
         let alone = if waits || shared.journal.is_ready() { 0 } else { queue.waiting.len() };
         let count = (queue.in_place.len() + alone).min(self.threads_max);
         drop(queue);
         if waits {
             let after = shared.clone();
-            self.set_timer(shared, self.gather_wait, Box::new(move || after.syncer.gather_again(&after)));
+            self.set_timer(shared, self.coalesce_wait, Box::new(move || after.syncer.coalesce_again(&after)));
         }
         (1..count).for_each(|_| self.start(shared, self.queue()));
     }
@@ -309,9 +309,9 @@ impl Syncer {
     }
 
     /// Called after the delay, as a new job of the syncer.
-    fn gather_again(&self, shared: &Arc<Shared>) {
+    fn coalesce_again(&self, shared: &Arc<Shared>) {
         let mut queue = self.queue();
-        queue.gathering = false;
+        queue.coalescing = false;
         queue.running += 1;
         drop(queue);
         self.work(shared);
@@ -323,8 +323,8 @@ impl Syncer {
     }
 
     /// Syncs a log in its own files.
-    fn sync_in_place(shared: &Arc<Shared>, gathered: PendingRound) {
-        let PendingRound { log, mut round } = gathered;
+    fn sync_in_place(shared: &Arc<Shared>, pending: PendingRound) {
+        let PendingRound { log, mut round } = pending;
         match round.sync_files(&*shared.disk) {
             Err(error) if Shortage::of(&error).is_some() => {
                 let again = shared.clone();
@@ -340,13 +340,13 @@ impl Syncer {
 
     /// Syncs the whole file system. That alone is not enough: the kernel may have reported a log's failed write to another such
     /// sync, and XFS does not flush the device after writes into allocated blocks.
-    fn sync_all(shared: &Arc<Shared>, mut gathered: Vec<PendingRound>) {
-        gathered.iter_mut().for_each(|gathered| gathered.round.share());
+    fn sync_all(shared: &Arc<Shared>, mut coalesced: Vec<PendingRound>) {
+        coalesced.iter_mut().for_each(|coalesced| coalesced.round.share());
         if let Err(error) = shared.disk.sync_filesystem() {
-            return Self::end_rounds(shared, gathered, Err(Arc::new(error)));
+            return Self::end_rounds(shared, coalesced, Err(Arc::new(error)));
         }
-        let mut written = Vec::with_capacity(gathered.len());
-        for pending in gathered {
+        let mut written = Vec::with_capacity(coalesced.len());
+        for pending in coalesced {
             match pending.round.check_written() {
                 Ok(()) => written.push(pending),
                 Err(error) => Self::end_rounds(shared, vec![pending], Err(Arc::new(error))),

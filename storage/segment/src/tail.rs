@@ -32,7 +32,7 @@ pub struct TailRun {
 
 /// Where a run is, or will be, in the files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct FilePosition {
     pub base: Offset,
     /// Number of the segment.
     pub segment: u64,
@@ -40,8 +40,8 @@ pub struct Place {
 }
 
 impl TailRun {
-    pub fn place(&self) -> Place {
-        Place { base: self.info.base, segment: self.segment, before: self.info.span.before() }
+    pub fn position(&self) -> FilePosition {
+        FilePosition { base: self.info.base, segment: self.segment, before: self.info.span.before() }
     }
 
     pub fn memory_bytes(&self) -> u64 {
@@ -70,13 +70,13 @@ impl Tail {
 
     /// The first run that reaches past `offset`, and those after it.
     pub fn past(&self, offset: Offset) -> impl Iterator<Item = &TailRun> {
-        self.runs.range(self.place_past(offset)..)
+        self.runs.range(self.index_past(offset)..)
     }
 
     /// Index of the first run that extends past `offset`. It is nearly always one of the last runs, and older entries
     /// are rarely in the processor's cache. So the search begins at the end with growing steps.
-    fn place_past(&self, offset: Offset) -> usize {
-        let is_past = |place: usize| self.runs.get(place).is_some_and(|run| run.info.next_offset > offset);
+    fn index_past(&self, offset: Offset) -> usize {
+        let is_past = |index: usize| self.runs.get(index).is_some_and(|run| run.info.next_offset > offset);
         let (mut below, mut past, mut step) = (0, self.runs.len(), 1);
         while past > step {
             if !is_past(past - step) {
@@ -117,8 +117,8 @@ impl Tail {
 
     /// Keeps the header with which a run was written, unless the run was truncated meanwhile.
     pub fn keep_header(&mut self, base: Offset, era: u64, header: [u8; HEADER_BYTES]) {
-        let place = self.place_past(base);
-        if let Some(run) = self.runs.get_mut(place).filter(|run| run.info.base == base && run.era == era) {
+        let index = self.index_past(base);
+        if let Some(run) = self.runs.get_mut(index).filter(|run| run.info.base == base && run.era == era) {
             run.header = Some(header);
         }
     }
@@ -173,8 +173,8 @@ impl Tail {
     }
 
     /// Removes the unwritten runs of a log that can no longer write. Returns the position of the first one.
-    pub fn drop_unwritten(&mut self) -> Option<Place> {
-        let first = self.runs.get(self.written).map(TailRun::place);
+    pub fn drop_unwritten(&mut self) -> Option<FilePosition> {
+        let first = self.runs.get(self.written).map(TailRun::position);
         self.runs.truncate(self.written);
         first
     }
@@ -214,7 +214,7 @@ mod tests {
             for number in 0..runs {
                 // Runs of one, two and three offsets.
                 let next_offset = base + (1 + number % 3);
-                let span = Boundary::default().place(0, false);
+                let span = Boundary::default().next_span(0, false);
                 let info = RunInfo { base, next_offset, max_timestamp: Timestamp::NONE, epoch: LeaderEpoch(0), span };
                 tail.push(TailRun { info, payload: Payload::default(), header: None, segment: 0, era: 0 });
                 base = next_offset;

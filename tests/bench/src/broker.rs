@@ -110,8 +110,8 @@ fn empty(volume: &Path) {
 
 /// Where [`directory`] creates data directories, for a report.
 pub fn data_in(parent: Option<&Path>) -> Fact {
-    let place = parent.map_or_else(std::env::temp_dir, Path::to_owned);
-    Fact::new("data in", format!("{}, {}", place.display(), about::filesystem(&place)))
+    let data_dir = parent.map_or_else(std::env::temp_dir, Path::to_owned);
+    Fact::new("data in", format!("{}, {}", data_dir.display(), about::filesystem(&data_dir)))
 }
 
 /// The brokers and the directories of this program, for [`end_all`].

@@ -144,8 +144,8 @@ impl Queue {
             let job: usize = value.split(' ').next().and_then(|it| it.parse().ok()).expect("the job is copied");
             let headers: BTreeMap<_, _> = headers.split(',').filter_map(|it| it.split_once(['=', ':'])).collect();
             let header = |name: &str| headers[format!("__dlq.errors.{name}").as_str()];
-            let place = [job % PARTITIONS, job / PARTITIONS].map(|it| it.to_string());
-            let expected = [self.name, self.name, &place[0], &place[1]];
+            let origin = [job % PARTITIONS, job / PARTITIONS].map(|it| it.to_string());
+            let expected = [self.name, self.name, &origin[0], &origin[1]];
             assert_eq!(["group", "topic", "partition", "offset"].map(header), expected, "{line}");
             let is_exhausted = header("delivery.count") == DELIVERIES_MAX.to_string();
             assert!(is_exhausted || verdicts(job) == "reject", "a letter before the last delivery: {line}");

@@ -41,10 +41,10 @@ pub const KEYS: u64 = 24;
 /// A partition and an offset. The offset is negative if the client did not receive it: librdkafka treats a batch as
 /// acknowledged when a later batch of the same producer is acknowledged, even if the response to the earlier one was
 /// lost with its connection.
-pub type Place = (i32, i64);
+pub type RecordPosition = (i32, i64);
 
 /// The acknowledged values of a writer, and their positions.
-pub type Acknowledged = BTreeMap<u64, Place>;
+pub type Acknowledged = BTreeMap<u64, RecordPosition>;
 
 /// The result of a writer that has finished.
 pub struct Written {
@@ -165,7 +165,7 @@ pub fn check_compacted(cluster: &Cluster, writers: &[Written]) -> usize {
 }
 
 fn check_records(read: &BTreeMap<i32, Vec<(i64, String)>>, writers: &[Written]) {
-    let mut places: BTreeMap<(&str, u64), Vec<Place>> = BTreeMap::new();
+    let mut positions: BTreeMap<(&str, u64), Vec<RecordPosition>> = BTreeMap::new();
     for (partition, records) in read {
         let mut last: BTreeMap<(&str, u64), u64> = BTreeMap::new();
         for (offset, text) in records {
@@ -173,7 +173,7 @@ fn check_records(read: &BTreeMap<i32, Vec<(i64, String)>>, writers: &[Written]) 
             let value: u64 = number.parse().expect("a number");
             let writer = writers.iter().find(|writer| writer.name == name);
             let writer = writer.unwrap_or_else(|| panic!("no writer has written {text:?}"));
-            let all = places.entry((name, value)).or_default();
+            let all = positions.entry((name, value)).or_default();
             all.push((*partition, *offset));
             if all.len() > 1 {
                 assert!(writer.renumbered > 0, "value {text} is in the log more than once: {all:?}");
@@ -187,14 +187,15 @@ fn check_records(read: &BTreeMap<i32, Vec<(i64, String)>>, writers: &[Written]) 
         }
     }
     for Written { name, acknowledged, renumbered } in writers {
-        let duplicated = places.iter().filter(|((of, _), places)| of == name && places.len() > 1).count();
+        let duplicated = positions.iter().filter(|((of, _), positions)| of == name && positions.len() > 1).count();
         eprintln!(
             "{name}: {} values acknowledged; sequence restarted {renumbered} times, {duplicated} values duplicated",
             acknowledged.len()
         );
-        let is_at = |there: &Place, told: &Place| there.0 == told.0 && (told.1 < 0 || there.1 == told.1);
-        let of = |value: &u64| places.get(&(*name, *value)).map(Vec::as_slice).unwrap_or_default();
-        let is_lost = |(value, told): &(&u64, &Place)| !of(value).iter().any(|there| is_at(there, told));
+        let is_at =
+            |there: &RecordPosition, told: &RecordPosition| there.0 == told.0 && (told.1 < 0 || there.1 == told.1);
+        let of = |value: &u64| positions.get(&(*name, *value)).map(Vec::as_slice).unwrap_or_default();
+        let is_lost = |(value, told): &(&u64, &RecordPosition)| !of(value).iter().any(|there| is_at(there, told));
         let lost: Vec<_> = acknowledged.iter().filter(is_lost).take(10).collect();
         let there: Vec<_> = lost.iter().map(|(value, _)| of(value)).collect();
         assert!(lost.is_empty(), "{name}: acknowledged but not in the log: {lost:?}; positions found: {there:?}");

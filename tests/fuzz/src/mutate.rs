@@ -56,7 +56,7 @@ pub fn mutate(input: &mut Vec<u8>, material: &Material<'_>, rng: &mut Rng) {
     }
 }
 
-fn place(input: &[u8], material: &Material<'_>, rng: &mut Rng) -> usize {
+fn position(input: &[u8], material: &Material<'_>, rng: &mut Rng) -> usize {
     match material.at {
         // The length or type that caused the error is before this position.
         Some(at) if rng.once_in(2) => (at + 1).saturating_sub(rng.index(12)).min(input.len()),
@@ -65,7 +65,7 @@ fn place(input: &[u8], material: &Material<'_>, rng: &mut Rng) -> usize {
 }
 
 fn step(input: &mut Vec<u8>, material: &Material<'_>, rng: &mut Rng) {
-    let at = place(input, material, rng);
+    let at = position(input, material, rng);
     match rng.index(13) {
         0 => {
             if let Some(byte) = input.get_mut(at) {

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// replaces a random one.
 const KEPT_MAX: usize = 4096;
 /// Maximum number of marks that a worker remembers. Otherwise a target with unlimited marks would fill the memory.
-const MARKS_MAX: usize = 1 << 20;
+const FINGERPRINTS_MAX: usize = 1 << 20;
 /// Number of executions between checks of the time and of other workers' findings.
 const LOOK_EVERY: u64 = 64;
 /// Maximum number of executions for reducing a finding.
@@ -66,9 +66,9 @@ fn keep_panics() {
             if !IS_QUIET.with(|quiet| *quiet.borrow()) {
                 return before(info);
             }
-            let place = info.location().map(|at| format!("{}:{}", at.file(), at.line())).unwrap_or_default();
+            let callsite = info.location().map(|at| format!("{}:{}", at.file(), at.line())).unwrap_or_default();
             let message = info.payload_as_str().unwrap_or("not a text");
-            LAST_PANIC.with(|last| *last.borrow_mut() = format!("at {place}\n{message}"));
+            LAST_PANIC.with(|last| *last.borrow_mut() = format!("at {callsite}\n{message}"));
         }));
     });
 }
@@ -176,7 +176,7 @@ pub fn run(target: &dyn Target, bounds: Bounds, seed: u64, corpus: &[Vec<u8>], d
     sum
 }
 
-struct Kept {
+struct PoolEntry {
     input: Vec<u8>,
     at: Option<usize>,
 }
@@ -185,24 +185,24 @@ struct Kept {
 /// a common pool almost all mutations would start from refused inputs.
 #[derive(Default)]
 struct Pool {
-    taken: Vec<Kept>,
-    refused: Vec<Kept>,
+    taken: Vec<PoolEntry>,
+    refused: Vec<PoolEntry>,
 }
 
 impl Pool {
-    fn pick(&self, rng: &mut Rng) -> Option<&Kept> {
+    fn pick(&self, rng: &mut Rng) -> Option<&PoolEntry> {
         let (first, second) = (&self.taken, &self.refused);
         let (first, second) = if rng.once_in(4) { (second, first) } else { (first, second) };
         rng.pick(first).or_else(|| rng.pick(second))
     }
 
-    fn keep(&mut self, new: Kept, is_taken: bool, rng: &mut Rng) {
+    fn keep(&mut self, new: PoolEntry, is_taken: bool, rng: &mut Rng) {
         let kept = if is_taken { &mut self.taken } else { &mut self.refused };
         if kept.len() < KEPT_MAX {
             kept.push(new);
         } else {
-            let place = rng.index(kept.len());
-            kept[place] = new;
+            let index = rng.index(kept.len());
+            kept[index] = new;
         }
     }
 }
@@ -210,7 +210,7 @@ impl Pool {
 fn work(target: &dyn Target, bounds: Bounds, seed: u64, corpus: &[Vec<u8>], desk: &Desk, shared: &Shared) -> Report {
     let mut rng = Rng::new(seed);
     let mut report = Report::default();
-    let mut marks = HashSet::new();
+    let mut fingerprints = HashSet::new();
     let mut pool = Pool::default();
     let bytes_max = target.input_bytes_max();
     let mut seeds = corpus.iter();
@@ -243,8 +243,8 @@ fn work(target: &dyn Target, bounds: Bounds, seed: u64, corpus: &[Vec<u8>], desk
             Ok((seen, peak)) => {
                 report.taken += u64::from(seen.is_taken);
                 report.peak_bytes = report.peak_bytes.max(peak);
-                if marks.len() < MARKS_MAX && marks.insert(seen.mark) {
-                    pool.keep(Kept { input: input.clone(), at: seen.at }, seen.is_taken, &mut rng);
+                if fingerprints.len() < FINGERPRINTS_MAX && fingerprints.insert(seen.fingerprint) {
+                    pool.keep(PoolEntry { input: input.clone(), at: seen.at }, seen.is_taken, &mut rng);
                 }
             }
             Err(wrong) => {

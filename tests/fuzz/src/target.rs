@@ -10,7 +10,7 @@ pub const INPUT_BYTES_MAX: usize = 8 * 1024;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seen {
     /// Identifies the kind of outcome. An input with a new mark is kept and mutated further.
-    pub mark: u64,
+    pub fingerprint: u64,
     /// The position in the input where decoding stopped. Mutations prefer it.
     pub at: Option<usize>,
     /// Whether the input was accepted. The report shows the ratio, since a target that refuses everything tests
@@ -20,13 +20,13 @@ pub struct Seen {
 
 impl Seen {
     /// The input was accepted. `mark` describes the outcome without too many details.
-    pub fn taken(mark: impl Hash) -> Self {
-        Self { mark: hash((true, mark)), at: None, is_taken: true }
+    pub fn taken(fingerprint: impl Hash) -> Self {
+        Self { fingerprint: hash((true, fingerprint)), at: None, is_taken: true }
     }
 
     /// The input was refused with this error, at this position if it is known.
-    pub fn refused(mark: impl Hash, at: Option<usize>) -> Self {
-        Self { mark: hash((false, mark)), at, is_taken: false }
+    pub fn refused(fingerprint: impl Hash, at: Option<usize>) -> Self {
+        Self { fingerprint: hash((false, fingerprint)), at, is_taken: false }
     }
 }
 

@@ -283,8 +283,8 @@ impl WalEngine for FailingEngine {
             _ => self.inner.set_aside(id).await,
         }
     }
-    fn remains(&self) -> Option<&dyn chronik_base::wal::remains::RemainsStore> {
-        self.inner.remains().filter(|_| self.failures.device_bytes.load(Ordering::Relaxed) > 0)
+    fn quarantine(&self) -> Option<&dyn chronik_base::wal::quarantine::QuarantineStore> {
+        self.inner.quarantine().filter(|_| self.failures.device_bytes.load(Ordering::Relaxed) > 0)
     }
     fn usage(&self) -> Usage {
         let usage = self.inner.usage();

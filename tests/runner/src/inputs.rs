@@ -19,7 +19,7 @@ const INSTALLED: [&str; 2] = ["tests/e2e/prepare", "tests/e2e/clients"];
 const VARIABLES: [&str; 8] =
     ["CHRONIK_", "PROPTEST_", "CARGO_PROFILE_", "CARGO_ENCODED_", "RUSTFLAGS", "RUSTDOCFLAGS", "CC", "CFLAGS"];
 /// These only name paths. The runner sets them, and the part `portable` is another run below it.
-const PLACES: [&str; 2] = ["CHRONIK_E2E_CACHE", "CHRONIK_PROFILES_FILE"];
+const PATH_VARIABLES: [&str; 2] = ["CHRONIK_E2E_CACHE", "CHRONIK_PROFILES_FILE"];
 
 pub fn is_page(file: &str) -> bool {
     file.ends_with(".md")
@@ -133,7 +133,7 @@ impl Snapshot {
             files.push(SeenFile { path: file, content, modified: metadata.modified().ok() });
         }
         let compilers = ["rustc", "cc"].map(|compiler| output(Command::new(compiler).arg("--version")).ok());
-        let counts = |name: &str| VARIABLES.iter().any(|it| name.starts_with(it)) && !PLACES.contains(&name);
+        let counts = |name: &str| VARIABLES.iter().any(|it| name.starts_with(it)) && !PATH_VARIABLES.contains(&name);
         let variables =
             std::env::vars_os().filter(|(name, value)| counts(&name.to_string_lossy()) && !value.is_empty());
         Some(Self { files, environment: hash_of((compilers, variables.collect::<BTreeSet<_>>())) })

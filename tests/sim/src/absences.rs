@@ -7,7 +7,7 @@ use crate::simulation::Simulation;
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, Reassignment, TopicRef};
-use chronik_core::metadata::log_marks::Stray;
+use chronik_core::metadata::log_identity::Stray;
 use chronik_core::partition::parts::counterpart;
 use chronik_core::partition::removed;
 use chronik_runtime::lock;
@@ -141,11 +141,11 @@ impl Simulation {
     /// In the end, a node has only the logs of its replicas, and reports those whose deletion nothing proves.
     pub(crate) fn former_log(&self, node: NodeId, image: &Image) -> Option<String> {
         let strays = self.node(node)?.broker()?.partitions.engines().strays();
-        let is_unproved = |why: &Stray| matches!(why, Stray::Unmarked | Stray::Former | Stray::Unreadable(_));
+        let is_unproved = |why: &Stray| matches!(why, Stray::NoIdentity | Stray::Former | Stray::Unreadable(_));
         let kept = strays.iter().filter(|(_, why)| is_unproved(why)).map(|(log, _)| *log);
         let logs = image
             .topics()
-            .chain(image.kept_topics())
+            .chain(image.soft_deleted_topics())
             .flat_map(|topic| (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: topic.id, partition }));
         let own = logs.filter(|log| image.replica_of(node, *log).is_some());
         let metadata = LogId { topic: TopicId::METADATA, partition: 0 };

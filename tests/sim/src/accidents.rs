@@ -10,7 +10,7 @@ use crate::rng::Rng;
 use crate::rt::{Process, SIMULATION};
 use crate::simulation::Simulation;
 use chronik_cluster::quorum::disk::{Disk, NoReserve};
-use chronik_cluster::quorum::recovery::Remains;
+use chronik_cluster::quorum::recovery::LocalMetadata;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::moves::REPLICAS;
 use chronik_core::metadata::survivor::Holding;
@@ -120,13 +120,14 @@ impl Simulation {
         let Some(life) = self.node(id).map(|node| node.context.process) else { return };
         self.end(id, false, false, true);
         let (until, last) = (self.sim.elapsed() + AWAY_MAX, self.image().map(|image| image.position()));
-        let is_spare = |image: &Image| {
-            let mut partitions = image.topics().chain(image.kept_topics()).flat_map(|topic| &topic.partitions);
+        let is_dispensable = |image: &Image| {
+            let mut partitions = image.topics().chain(image.soft_deleted_topics()).flat_map(|topic| &topic.partitions);
             let is_fenced = image.broker(id).is_some_and(|broker| broker.fenced);
             Some(image.position()) > last && is_fenced && partitions.all(|partition| !partition.depends_on(id))
         };
         let is_away = || self.node(id).is_none() && self.last_process(id) == Some(life) && self.new_disks_vote();
-        let may = || is_away() && self.others_know(id, is_spare) && self.image().is_some_and(|it| is_spare(&it));
+        let may =
+            || is_away() && self.others_know(id, is_dispensable) && self.image().is_some_and(|it| is_dispensable(&it));
         if self.chance(Duration::ZERO, || may() || self.sim.elapsed() > until).await && may() {
             self.put_back(id, snapshot);
         }
@@ -152,7 +153,7 @@ impl Simulation {
         let Some(survivor) = self.sim.roll(|rng| rng.pick(&self.present()).copied()) else { return };
         let has_all = || {
             let (own, newest) = (self.node(survivor)?.broker()?.metadata.image(), self.image()?);
-            let mut partitions = own.topics().chain(own.kept_topics()).flat_map(|topic| &topic.partitions);
+            let mut partitions = own.topics().chain(own.soft_deleted_topics()).flat_map(|topic| &topic.partitions);
             let is_complete = partitions.all(|partition| Holding::of(partition, survivor) == Holding::Complete);
             (own.position() == newest.position() && is_complete && own.topics_count() > 0).then_some(())
         };
@@ -216,10 +217,10 @@ impl Simulation {
         let (runtime, settings) = (Runtime::new(self.sim.platform(process)), &self.scenario.node);
         let engine = SegmentEngine::over(Arc::new(disks.metadata), self.sim.lanes(process), settings.engine.clone())?;
         let (disk, start) = Disk::open(runtime.clone(), Arc::new(engine), Arc::new(NoReserve), id).await?;
-        let remains = Remains::of(start, &ClusterDefaults::default())?;
+        let local_metadata = LocalMetadata::of(start, &ClusterDefaults::default())?;
         // The command acts once: it refuses the directory id from before a recovery.
-        if remains.image.history().generation == 0 {
-            remains.recover(&runtime, &disk, (id, node::address(id, machine)), &settings.raft).await?;
+        if local_metadata.image.history().generation == 0 {
+            local_metadata.recover(&runtime, &disk, (id, node::address(id, machine)), &settings.raft).await?;
         }
         Ok(())
     }

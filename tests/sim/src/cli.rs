@@ -120,14 +120,14 @@ struct Sum {
 }
 
 impl Sum {
-    fn add(&mut self, seed: u64, place: u64, outcome: Outcome) {
+    fn add(&mut self, seed: u64, index: u64, outcome: Outcome) {
         self.runs += 1;
         self.simulated += outcome.simulated;
         self.turns += outcome.turns;
         outcome.faults.iter().for_each(|(name, count)| *self.faults.entry(name).or_default() += count);
         outcome.seen.iter().for_each(|(name, count)| *self.seen.entry(name).or_default() += count);
         if outcome.violation.is_some() {
-            self.violations.push((place, seed, outcome));
+            self.violations.push((index, seed, outcome));
         }
     }
 }
@@ -186,12 +186,12 @@ pub fn run(engine: Option<OwnEngine>) -> ExitCode {
     let (sum, took) = many(&arguments, first, engine);
     if arguments.terse.is_some() {
         let mut before = 0;
-        let mut places: Vec<_> = sum.violations.iter().collect();
-        places.sort_by_key(|(place, ..)| *place);
-        for (place, _, outcome) in places {
+        let mut violations: Vec<_> = sum.violations.iter().collect();
+        violations.sort_by_key(|(index, ..)| *index);
+        for (index, _, outcome) in violations {
             let rule = outcome.violation.as_ref().map_or("", |violation| violation.rule);
-            println!("{} {rule}", place + 1 - before);
-            before = place + 1;
+            println!("{} {rule}", index + 1 - before);
+            before = index + 1;
         }
     } else {
         print(&sum, took);
@@ -347,12 +347,12 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
     let active: Mutex<BTreeMap<u64, Duration>> = Mutex::default();
     let work = || {
         loop {
-            let place = next.fetch_add(1, Ordering::Relaxed);
+            let index = next.fetch_add(1, Ordering::Relaxed);
             let late = limit.is_some_and(|limit| processor_time() >= limit);
-            if place >= arguments.seeds || late || is_over.load(Ordering::Relaxed) {
+            if index >= arguments.seeds || late || is_over.load(Ordering::Relaxed) {
                 return;
             }
-            let seed = first + place;
+            let seed = first + index;
             lock(&active).insert(seed, Duration::ZERO);
             let mut outcome = attempt(seed, TraceOutput::Silent, &left_out, engine);
             if arguments.twice {
@@ -383,7 +383,7 @@ fn many(arguments: &Arguments, first: u64, engine: Option<&OwnEngine>) -> (Sum, 
                 };
                 is_over.fetch_or(is_enough, Ordering::Relaxed);
             }
-            sum.add(seed, place, outcome);
+            sum.add(seed, index, outcome);
             let mut told = lock(&told);
             if arguments.terse.is_none() && told.elapsed() > Duration::from_secs(10) {
                 *told = Instant::now();

@@ -86,13 +86,13 @@ impl Cluster {
     }
 
     /// Damages these offsets on these nodes, and lets those that run find that.
-    async fn damage(&self, places: &[(i32, &[i64])]) {
-        for &(node, offsets) in places {
+    async fn damage(&self, damaged: &[(i32, &[i64])]) {
+        for &(node, offsets) in damaged {
             self.simulation.spoiled(NodeId(node), &LOG.to_string());
             lock(&self.faults).damaged.insert((NodeId(node), LOG), offsets.iter().copied().map(Offset).collect());
         }
         let client = Client::new(self.simulation.clone());
-        for &(node, _) in places.iter().filter(|(node, _)| self.simulation.node(NodeId(*node)).is_some()) {
+        for &(node, _) in damaged.iter().filter(|(node, _)| self.simulation.node(NodeId(*node)).is_some()) {
             let request = Scrub { topic: None, from: None }.encode();
             client.call(NodeId(node), 0, &request, PATIENCE).await.expect("it answers");
         }
@@ -198,11 +198,11 @@ fn the_other_log_of_a_move_is_kept_until_it_has_repaired_the_replica() {
         let moves = Move { from: SECOND_ENGINE.to_owned(), to: ENGINE.to_owned() };
         cluster.change_move(AlterOp::Set(Some(moves.to_string()))).await;
         // The repair waits for free space.
-        cluster.broker(1).partitions.second_logs.leave_room(u64::MAX);
+        cluster.broker(1).partitions.future_logs.reserve_space(u64::MAX);
         cluster.damage(&[(1, &[4])]).await;
         cluster.change_move(AlterOp::Delete).await;
         assert_eq!(cluster.broker(1).findings().damaged.len(), 1);
-        cluster.broker(1).partitions.second_logs.leave_room(0);
+        cluster.broker(1).partitions.future_logs.reserve_space(0);
         assert_eq!(cluster.records(1).await, written);
     });
 }
@@ -211,15 +211,15 @@ fn the_other_log_of_a_move_is_kept_until_it_has_repaired_the_replica() {
 fn the_other_log_of_a_move_repairs_another_node() {
     run(2, async |cluster| {
         let written = cluster.records(1).await;
-        let leave_room = |node, bytes| cluster.broker(node).partitions.second_logs.leave_room(bytes);
+        let reserve_space = |node, bytes| cluster.broker(node).partitions.future_logs.reserve_space(bytes);
         // Only node 2 gets a future log. Then it has no space for its own repair.
-        leave_room(1, u64::MAX);
+        reserve_space(1, u64::MAX);
         let moves = Move { from: SECOND_ENGINE.to_owned(), to: ENGINE.to_owned() };
         cluster.change_move(AlterOp::Set(Some(moves.to_string()))).await;
-        leave_room(2, u64::MAX);
+        reserve_space(2, u64::MAX);
         cluster.damage(&[(1, &[4]), (2, &[4])]).await;
         cluster.change_move(AlterOp::Delete).await;
-        leave_room(1, 0);
+        reserve_space(1, 0);
         assert_eq!(cluster.records(1).await, written);
         assert_eq!(cluster.broker(2).findings().damaged.len(), 1);
     });

@@ -47,7 +47,7 @@ impl FactQueue {
 
 /// A batch with its position in a log. The checksum identifies it, since all batches of a run are different.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Placed {
+pub struct LoggedBatch {
     pub base: Offset,
     pub next: Offset,
     pub epoch: LeaderEpoch,
@@ -73,9 +73,9 @@ pub struct Replica {
 #[derive(Clone, Debug)]
 pub enum Fact {
     /// A log was opened with this content. It may be unreadable from some offset on.
-    Opened { replica: Replica, start: Offset, end: Offset, runs: Vec<Placed>, unreadable_from: Option<Offset> },
+    Opened { replica: Replica, start: Offset, end: Offset, runs: Vec<LoggedBatch>, unreadable_from: Option<Offset> },
     /// A batch was appended.
-    Appended { replica: Replica, run: Placed },
+    Appended { replica: Replica, run: LoggedBatch },
     /// The runs that reach past `from` were removed.
     Cut { replica: Replica, from: Offset },
     /// The log was emptied and starts at `start`.
@@ -83,7 +83,7 @@ pub enum Fact {
     /// Records below `start` may be gone.
     Trimmed { replica: Replica, start: Offset },
     /// The log was compacted from `from` up to `upto`: these batches and records take the place of those before.
-    Compacted { replica: Replica, from: Offset, upto: Offset, batches: Vec<Placed>, records: Vec<KeyedRecord> },
+    Compacted { replica: Replica, from: Offset, upto: Offset, batches: Vec<LoggedBatch>, records: Vec<KeyedRecord> },
     /// From `from` up to `upto`, the log durably has records at these offsets only, without markers.
     Holds { replica: Replica, from: Offset, upto: Offset, records: Vec<Offset> },
     /// The log's durable end.
@@ -108,11 +108,11 @@ pub enum Fact {
     /// the batch.
     Acknowledged { log: LogId, epoch: LeaderEpoch, producer: i64, sequence: i32, base: Offset, crc: u32 },
     /// A producer has retried a pending batch and learned that it is stored, but not at which offset.
-    ToldNoPlace { log: LogId, producer: i64, sequence: i32 },
+    ToldNoOffset { log: LogId, producer: i64, sequence: i32 },
     /// A producer has given up a batch after an error, and does not use its sequence numbers again.
     GaveUpBatch { log: LogId, producer: Identity },
     /// A consumer got these committed batches. `from` is the requested offset.
-    Read { consumer: u64, node: NodeId, epoch: LeaderEpoch, log: LogId, from: Offset, batches: Vec<Placed> },
+    Read { consumer: u64, node: NodeId, epoch: LeaderEpoch, log: LogId, from: Offset, batches: Vec<LoggedBatch> },
     /// A leader that knows the previous high watermark has returned the end offset for consumers.
     Latest { node: NodeId, log: LogId, epoch: LeaderEpoch, high_watermark: Offset },
     /// A consumer gives up its position and begins at the log's start, because a broker's answer left no other choice.

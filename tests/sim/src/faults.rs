@@ -218,10 +218,10 @@ impl Simulation {
                     simulation.with_disks(node, |disks| disks.of_records().for_each(|disk| disk.set_full(false)))
                 });
             }
-            Fault::FailCalls | Fault::LackRoom | Fault::LackRoomLate | Fault::LackDescriptors | Fault::LackMemory => {
+            Fault::FailCalls | Fault::LackSpace | Fault::LackSpaceLate | Fault::LackDescriptors | Fault::LackMemory => {
                 let lacks = match fault {
-                    Fault::LackRoom => Cause::Room,
-                    Fault::LackRoomLate => Cause::RoomWhenSynced,
+                    Fault::LackSpace => Cause::Space,
+                    Fault::LackSpaceLate => Cause::SpaceWhenSynced,
                     Fault::LackDescriptors => Cause::Descriptors,
                     Fault::LackMemory => Cause::Memory,
                     _ => Cause::Device,

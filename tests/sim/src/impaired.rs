@@ -10,7 +10,7 @@ use crate::scenario::{Fault, Scenario};
 use crate::simulation::{Outcome, Simulation};
 use crate::trace::TraceOutput;
 use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -54,11 +54,11 @@ const ALL: [Impairment; 10] = [
 ];
 
 impl Impairment {
-    fn obstacle(self) -> Option<Obstacle> {
+    fn demotion_reason(self) -> Option<DemotionReason> {
         match self {
-            ClockAhead | ClockAheadAtStart | ClockBehind => Some(Obstacle::Clock),
-            SyncsHang | SlowDisk => Some(Obstacle::SlowStorage),
-            LargePacketsLost => Some(Obstacle::LargePackets),
+            ClockAhead | ClockAheadAtStart | ClockBehind => Some(DemotionReason::Clock),
+            SyncsHang | SlowDisk => Some(DemotionReason::SlowStorage),
+            LargePacketsLost => Some(DemotionReason::LargePackets),
             CutOff | AllDisksSlow | WrongBits | SegmentsMissing => None,
         }
     }
@@ -147,11 +147,14 @@ impl Simulation {
         let holds = |is_so: bool, what: String| if is_so { Ok(()) } else { violation(RULE, what) };
         let brokers = Vec::from_iter(self.running().iter().filter_map(|node| node.broker()));
         let known = brokers.iter().find(|it| it.node != id).and_then(|it| it.cluster.as_ref());
-        let known = known.map(|it| it.controller_client.obstacles()).unwrap_or_default();
-        let is_named = impairment.obstacle().is_none_or(|expected| known.has(id, |it| it == expected));
-        let is_blamed = |node: &NodeId| known.has(*node, Obstacle::is_from_comparison);
+        let known = known.map(|it| it.controller_client.demotion_reasons()).unwrap_or_default();
+        let is_named = impairment.demotion_reason().is_none_or(|expected| known.has(id, |it| it == expected));
+        let is_blamed = |node: &NodeId| known.has(*node, DemotionReason::is_from_comparison);
         let blamed = Vec::from_iter(self.ids().into_iter().filter(is_blamed));
-        holds(is_named && blamed.len() == impairment.obstacle().iter().len(), format!("the obstacles are {known:?}"))?;
+        holds(
+            is_named && blamed.len() == impairment.demotion_reason().iter().len(),
+            format!("the obstacles are {known:?}"),
+        )?;
         let controls = self.node(id).is_some_and(|node| node.controls());
         holds(blamed.is_empty() || !controls, format!("n{id} is still the controller"))?;
         let client = Client::new(self.clone());

@@ -103,7 +103,7 @@ impl Simulation {
 fn lose(topics: &'static [&'static str]) -> usize {
     let run = |stops_after_ms| {
         let set_up = |scenario: &mut crate::scenario::Scenario| {
-            (scenario.unsynced, scenario.node.tiny_bytes, scenario.node.keeps_all_notes) = (false, None, true);
+            (scenario.unsynced, scenario.node.tiny_bytes, scenario.node.keeps_all_state_files) = (false, None, true);
             scenario.produce_every = Duration::from_millis(100);
         };
         script::run_with(set_up, async move |simulation| simulation.lose(topics, stops_after_ms).await)

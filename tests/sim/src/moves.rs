@@ -48,7 +48,7 @@ impl Simulation {
         let partitions = self.node(node).filter(|_| self.scenario.node.moves)?.broker()?.partitions.clone();
         let (engines, storage) = (partitions.engines(), &topic.config.storage);
         let serving = engine_of(&engines.paired_log(log)?.serving().engine).to_owned();
-        let report = partitions.describe_second_logs(topic.id);
+        let report = partitions.describe_future_logs(topic.id);
         let is_settled = match topic.config.second_engine {
             Some(SecondEngine::Move(_)) => ["copying", "comparing", "failed"].iter().all(|it| report.phases[*it] == 0),
             _ => engines.is_settled(log, storage),

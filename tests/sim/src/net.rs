@@ -538,8 +538,8 @@ impl Net {
             self.end_soon(number, node);
         }
         let hosts: Vec<_> = self.state.borrow().hosts.iter().map(|(id, host)| (*id, host.clone())).collect();
-        for (place, (a, host_a)) in hosts.iter().enumerate() {
-            for (b, host_b) in &hosts[place + 1..] {
+        for (index, (a, host_a)) in hosts.iter().enumerate() {
+            for (b, host_b) in &hosts[index + 1..] {
                 let (Some(repl_a), Some(repl_b)) = (&host_a.replicates, &host_b.replicates) else { continue };
                 let reaches = self.carries_records(*a, *b) && self.carries_records(*b, *a);
                 let runs = self.sim.is_running(host_a.process) && self.sim.is_running(host_b.process);

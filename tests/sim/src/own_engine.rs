@@ -265,7 +265,7 @@ impl WaitedLog {
         slot: Arc<Slot<T>>,
         started: Started<T>,
         done: Done<T>,
-        note: impl FnOnce(&mut Ends, &mut T) + Send + 'static,
+        record: impl FnOnce(&mut Ends, &mut T) + Send + 'static,
     ) -> Started<T> {
         if let Started::Now(outcome) = started {
             slot.deliver(0, outcome);
@@ -274,7 +274,7 @@ impl WaitedLog {
         let complete = move || {
             log.write_queued();
             let mut outcome = slot.wait();
-            note(&mut lock(&ends), &mut outcome);
+            record(&mut lock(&ends), &mut outcome);
             done.complete(outcome);
         };
         self.lanes.run(lane, Box::new(complete));

@@ -7,7 +7,7 @@ use crate::node::Node;
 use crate::rt::SIMULATION;
 use crate::simulation::Simulation;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::raft::Places;
+use chronik_core::metadata::raft::MemberDirectories;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -75,7 +75,7 @@ impl Simulation {
         let members: Vec<_> = running.iter().filter_map(|node| node.network()).collect();
         for one in &members {
             for other in members.iter().filter(|other| other.own().node() != one.own().node()) {
-                if one.inform(other.own().node(), &other.places()) {
+                if one.inform(other.own().node(), &other.member_directories()) {
                     let what = format!("n{} by n{}", one.own().node(), other.own().node());
                     return Some(Violation { rule: "no current member is told that it was replaced", what });
                 }
@@ -93,12 +93,14 @@ impl Simulation {
             let own = network.own().clone();
             let (mut is_reported, mut is_known) = (false, false);
             for member in members.iter().filter(|member| member.own().node() != own.node()) {
-                let places = member.places();
+                let member_directories = member.member_directories();
                 // A member whose metadata is older than that of the replaced process may know only an earlier directory.
-                let as_of = |places: &Places| places.told(own.node()).as_of;
-                let is_newer = as_of(&places) > as_of(&network.places());
-                is_known |= is_newer && places.has_node(own.node()) && !places.has(own.node(), own.directory_id());
-                is_reported |= network.inform(member.own().node(), &places);
+                let as_of = |member_directories: &MemberDirectories| member_directories.told(own.node()).as_of;
+                let is_newer = as_of(&member_directories) > as_of(&network.member_directories());
+                is_known |= is_newer
+                    && member_directories.has_node(own.node())
+                    && !member_directories.has(own.node(), own.directory_id());
+                is_reported |= network.inform(member.own().node(), &member_directories);
             }
             // A process that has learned of its replacement exits by itself.
             if !is_reported && is_known {

@@ -19,7 +19,7 @@ use chronik_core::wal::ReadRange;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
 use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use chronik_proto_kafka::{ErrorCode, Uuid};
-use chronik_replicas::engines::notes::WATERMARKS;
+use chronik_replicas::engines::state_files::WATERMARKS;
 use chronik_storage_segment::disk::{self, Disk, Durable};
 use std::path::Path;
 use std::rc::Rc;

@@ -46,7 +46,7 @@ const LAST_JOBS_ROUNDS: usize = 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct TaskId {
     number: u64,
-    place: usize,
+    index: usize,
 }
 
 enum What {
@@ -69,18 +69,18 @@ struct Event {
 }
 
 /// A list with stable indexes, which are reused.
-struct Places<T> {
+struct Slab<T> {
     things: Vec<Option<T>>,
     free: Vec<usize>,
 }
 
-impl<T> Default for Places<T> {
+impl<T> Default for Slab<T> {
     fn default() -> Self {
         Self { things: Vec::new(), free: Vec::new() }
     }
 }
 
-impl<T> Places<T> {
+impl<T> Slab<T> {
     /// The index of the next element.
     fn next(&self) -> usize {
         self.free.last().copied().unwrap_or(self.things.len())
@@ -88,9 +88,9 @@ impl<T> Places<T> {
 
     fn put(&mut self, thing: T) -> usize {
         match self.free.pop() {
-            Some(place) => {
-                self.things[place] = Some(thing);
-                place
+            Some(index) => {
+                self.things[index] = Some(thing);
+                index
             }
             None => {
                 self.things.push(Some(thing));
@@ -99,13 +99,13 @@ impl<T> Places<T> {
         }
     }
 
-    fn get_mut(&mut self, place: usize) -> Option<&mut T> {
-        self.things.get_mut(place)?.as_mut()
+    fn get_mut(&mut self, index: usize) -> Option<&mut T> {
+        self.things.get_mut(index)?.as_mut()
     }
 
-    fn take(&mut self, place: usize) -> Option<T> {
-        let thing = self.things.get_mut(place)?.take()?;
-        self.free.push(place);
+    fn take(&mut self, index: usize) -> Option<T> {
+        let thing = self.things.get_mut(index)?.take()?;
+        self.free.push(index);
         Some(thing)
     }
 }
@@ -167,7 +167,7 @@ struct Inner {
     numbers: Cell<u64>,
     turns: Cell<u64>,
     agenda: RefCell<Agenda<Event>>,
-    tasks: RefCell<Places<Task>>,
+    tasks: RefCell<Slab<Task>>,
     processes: RefCell<BTreeMap<Process, State>>,
     paces: RefCell<BTreeMap<Process, DiskPace>>,
     shared: Arc<Shared>,
@@ -275,8 +275,8 @@ impl Sim {
     }
 
     /// Adds a number to the trace's hash.
-    pub fn mark(&self, what: u64) {
-        self.0.trace.borrow_mut().mark(what);
+    pub fn mix_in(&self, what: u64) {
+        self.0.trace.borrow_mut().mix_in(what);
     }
 
     pub fn trace(&self) -> std::cell::RefMut<'_, Trace> {
@@ -314,14 +314,14 @@ impl Sim {
         }
         let mut gone: Vec<(u64, usize)> = {
             let tasks = self.0.tasks.borrow();
-            let all = tasks.things.iter().enumerate().filter_map(|(place, task)| Some((place, task.as_ref()?)));
-            all.filter(|(_, task)| task.of == of).map(|(place, task)| (task.number, place)).collect()
+            let all = tasks.things.iter().enumerate().filter_map(|(index, task)| Some((index, task.as_ref()?)));
+            all.filter(|(_, task)| task.of == of).map(|(index, task)| (task.number, index)).collect()
         };
         // Sorted by the order in which they began, which differs from their indexes.
         gone.sort_unstable();
-        for (number, place) in gone {
+        for (number, index) in gone {
             // Dropped outside the borrow, because dropping a task may wake others.
-            let task = self.take_task(TaskId { number, place });
+            let task = self.take_task(TaskId { number, index });
             drop(task);
         }
     }
@@ -385,8 +385,8 @@ impl Sim {
     /// Returns the task, if its index was not reused.
     fn take_task(&self, id: TaskId) -> Option<Task> {
         let mut tasks = self.0.tasks.borrow_mut();
-        tasks.get_mut(id.place).filter(|task| task.number == id.number)?;
-        tasks.take(id.place)
+        tasks.get_mut(id.index).filter(|task| task.number == id.number)?;
+        tasks.take(id.index)
     }
 
     /// Calls a function after a duration of simulated time, if the process is still alive.
@@ -400,7 +400,7 @@ impl Sim {
         }
         let number = self.number();
         let mut tasks = self.0.tasks.borrow_mut();
-        let id = TaskId { number, place: tasks.next() };
+        let id = TaskId { number, index: tasks.next() };
         let waker = Waker::from(Arc::new(TaskWaker { shared: self.0.shared.clone(), id }));
         tasks.put(Task { number, of, idle: Some(Idle { waker, future: Box::pin(future) }) });
         lock(&self.0.shared.queues).ready.push_back(id);
@@ -485,7 +485,7 @@ impl Sim {
     fn poll(&self, id: TaskId) {
         let (of, mut idle) = {
             let mut tasks = self.0.tasks.borrow_mut();
-            let Some(task) = tasks.get_mut(id.place).filter(|task| task.number == id.number) else { return };
+            let Some(task) = tasks.get_mut(id.index).filter(|task| task.number == id.number) else { return };
             if let Some(state) = self.0.processes.borrow_mut().get_mut(&task.of)
                 && state.is_paused
             {
@@ -502,7 +502,7 @@ impl Sim {
         let is_over = outcome.is_ready() || !self.is_alive(of);
         if is_over {
             drop(self.take_task(id));
-        } else if let Some(task) = self.0.tasks.borrow_mut().get_mut(id.place).filter(|task| task.number == id.number) {
+        } else if let Some(task) = self.0.tasks.borrow_mut().get_mut(id.index).filter(|task| task.number == id.number) {
             task.idle = Some(idle);
         }
     }

@@ -45,8 +45,8 @@ pub enum Fault {
     FailSyncs,
     FillDisk,
     FailCalls,
-    LackRoom,
-    LackRoomLate,
+    LackSpace,
+    LackSpaceLate,
     LackDescriptors,
     LackMemory,
     Rot,
@@ -75,8 +75,8 @@ impl Fault {
         Fault::FailSyncs,
         Fault::FillDisk,
         Fault::FailCalls,
-        Fault::LackRoom,
-        Fault::LackRoomLate,
+        Fault::LackSpace,
+        Fault::LackSpaceLate,
         Fault::LackDescriptors,
         Fault::LackMemory,
         Fault::Rot,
@@ -88,7 +88,7 @@ impl Fault {
 
     pub(crate) fn fails_disk_calls(self) -> bool {
         use Fault::*;
-        matches!(self, FailSyncs | FillDisk | FailCalls | LackRoom | LackRoomLate | LackDescriptors | LackMemory)
+        matches!(self, FailSyncs | FillDisk | FailCalls | LackSpace | LackSpaceLate | LackDescriptors | LackMemory)
     }
 
     pub fn name(self) -> &'static str {
@@ -110,8 +110,8 @@ impl Fault {
             Fault::FailSyncs => "syncs fail",
             Fault::FillDisk => "disk full",
             Fault::FailCalls => "any call to the disk may fail",
-            Fault::LackRoom => "any call that takes room may fail",
-            Fault::LackRoomLate => "any sync may lack room",
+            Fault::LackSpace => "any call that takes room may fail",
+            Fault::LackSpaceLate => "any sync may lack room",
             Fault::LackDescriptors => "any call may lack a descriptor",
             Fault::LackMemory => "any call may lack memory",
             Fault::Rot => "bit rotten",
@@ -130,8 +130,8 @@ const DISK_FAULTS: [Fault; 12] = [
     Fault::FailSyncs,
     Fault::FillDisk,
     Fault::FailCalls,
-    Fault::LackRoom,
-    Fault::LackRoomLate,
+    Fault::LackSpace,
+    Fault::LackSpaceLate,
     Fault::LackDescriptors,
     Fault::LackMemory,
     Fault::Shorten,
@@ -308,7 +308,7 @@ impl Scenario {
             without_second_engine: Default::default(),
             disk_sizes: None,
             single_fault: None,
-            keeps_all_notes: false,
+            keeps_all_state_files: false,
             several_disks: SeveralDisks::of(rng),
             // Drawn from a copy, so that the rest of the scenario does not depend on it.
             tiers: Tiers::of(&mut rng.clone().fork(), administers),

@@ -42,14 +42,14 @@ impl Trace {
         self.hash
     }
 
-    pub fn mark(&mut self, what: u64) {
+    pub fn mix_in(&mut self, what: u64) {
         // Uses FNV's prime with words: the order matters, and no input is lost.
         self.hash = (self.hash ^ what).wrapping_mul(0x0100_0000_01b3).rotate_left(23);
     }
 
     pub fn log(&mut self, at: Duration, line: impl FnOnce() -> String) {
         self.lines += 1;
-        self.mark(u64::try_from(at.as_micros()).unwrap_or(u64::MAX) ^ self.lines << 40);
+        self.mix_in(u64::try_from(at.as_micros()).unwrap_or(u64::MAX) ^ self.lines << 40);
         if self.trace_output == TraceOutput::Silent {
             return;
         }

@@ -16,7 +16,7 @@ impl Simulation {
         let now = self.sim.now(node.context.process).wall;
         let wanted = [TopicRef { name: Some(name), id: TopicId::NONE }];
         let delete =
-            move |image: &Image| controller::keep_deleted_topics(image, controller::delete_topics(image, &wanted), now);
+            move |image: &Image| controller::soft_delete_topics(image, controller::delete_topics(image, &wanted), now);
         let simulation = self.clone();
         self.decide(&node, delete, move |reply| {
             for deleted in reply.into_iter().flatten() {
@@ -35,7 +35,7 @@ impl Simulation {
         loop {
             let pause = self.sim.roll(|rng| rng.span(Duration::from_millis(20), Duration::from_secs(4)));
             self.sim.sleep(SIMULATION, pause).await;
-            let Some(topic) = self.image().and_then(|image| image.kept_topic(id).cloned()) else { return };
+            let Some(topic) = self.image().and_then(|image| image.soft_deleted_topic(id).cloned()) else { return };
             if self.is_ending() {
                 return;
             }

@@ -10,7 +10,7 @@ use crate::link::{Endpoint, Frame, Lane, LaneClass, LinkError};
 use crate::lock;
 pub use chronik_core::RELEASE;
 use chronik_core::ids::{NodeId, Offset};
-use chronik_core::metadata::raft::{Places, Told};
+use chronik_core::metadata::raft::{MemberDirectories, Told};
 pub use chronik_core::raft_transport::Replaced;
 use chronik_core::{OLDEST_PEER_RELEASE, release_numbers};
 pub use chronik_proto_cluster::frames::{HELLO, PING, PONG, WELCOME};
@@ -75,7 +75,7 @@ pub struct Identity {
 struct Known {
     cluster_id: String,
     broker_epoch: Offset,
-    places: Places,
+    member_directories: MemberDirectories,
     replaced: Option<Replaced>,
     /// This node was removed from the quorum and may join again.
     removed: bool,
@@ -100,7 +100,7 @@ impl Identity {
         let known = Known {
             cluster_id,
             broker_epoch,
-            places: Places::default(),
+            member_directories: MemberDirectories::default(),
             replaced: None,
             removed: false,
             found_original: None,
@@ -131,20 +131,20 @@ impl Identity {
     }
 
     /// Updates the known data directories of the quorum's members, which are sent to the nodes concerned.
-    pub fn set_places(&self, places: Places) {
+    pub fn set_member_directories(&self, member_directories: MemberDirectories) {
         let mut known = lock(&self.known);
-        known.removed &= !places.has(self.node, &self.directory_id);
-        known.places = places;
+        known.removed &= !member_directories.has(self.node, &self.directory_id);
+        known.member_directories = member_directories;
     }
 
     /// Whether a node is a member of the quorum, with any data directory.
-    pub fn has_place(&self, node: NodeId) -> bool {
-        lock(&self.known).places.has_node(node)
+    pub fn is_member(&self, node: NodeId) -> bool {
+        lock(&self.known).member_directories.has_node(node)
     }
 
     /// Whether a node with this data directory is a member of the quorum, as far as this node knows.
     pub fn takes_part(&self, node: NodeId, directory: &[u8; 16]) -> bool {
-        lock(&self.known).places.has(node, directory)
+        lock(&self.known).member_directories.has(node, directory)
     }
 
     /// The directory that has replaced this node's, as reported by another member.
@@ -206,8 +206,8 @@ impl Identity {
 
     fn learn_from(&self, by: NodeId, told: &Told) {
         let mut known = lock(&self.known);
-        known.removed |= known.places.is_removed(told);
-        if let Some(directory_id) = known.places.replaced_by(self.node, &self.directory_id, told) {
+        known.removed |= known.member_directories.is_removed(told);
+        if let Some(directory_id) = known.member_directories.replaced_by(self.node, &self.directory_id, told) {
             known.replaced = Some(Replaced { directory_id, reported_by: by });
         }
     }
@@ -275,8 +275,8 @@ pub enum HandshakeError {
 
 /// Sends [`Hello`] and returns the reply, including a refusal.
 async fn exchange(lane: &mut Lane, own: &Identity, to: NodeId, place: Place) -> Result<Welcome, HandshakeError> {
-    let Known { cluster_id, broker_epoch, places, .. } = own.known();
-    let Told { as_of, directories } = places.told(to);
+    let Known { cluster_id, broker_epoch, member_directories, .. } = own.known();
+    let Told { as_of, directories } = member_directories.told(to);
     let hello = Hello {
         protocol_version: PROTOCOL_VERSION,
         cluster_id,
@@ -386,9 +386,9 @@ pub(crate) async fn welcome(
     is_clone: bool,
     admits: impl FnOnce(&Peer, Place) -> Result<(), String>,
 ) -> Result<(Peer, Place), HandshakeError> {
-    let Known { cluster_id, broker_epoch, places, .. } = own.known();
+    let Known { cluster_id, broker_epoch, member_directories, .. } = own.known();
     let checked = check_hello(&hello, node_of(lane), own, &cluster_id, admits);
-    let Told { as_of, directories } = places.told(NodeId(hello.node_id));
+    let Told { as_of, directories } = member_directories.told(NodeId(hello.node_id));
     let welcome = Welcome {
         refusal: checked.as_ref().err().cloned().unwrap_or_default(),
         protocol_version: PROTOCOL_VERSION,

@@ -269,7 +269,7 @@ impl Hub {
         let peers = self.peers();
         let replaced = |session: &&Arc<Session>| {
             let peer = &session.peer;
-            self.own.has_place(peer.node) && !self.own.takes_part(peer.node, &peer.directory_id)
+            self.own.is_member(peer.node) && !self.own.takes_part(peer.node, &peer.directory_id)
         };
         // A node that is about to join is not a member yet.
         let ended = peers.live.values().filter(|session| !session.peer.cluster_id.is_empty()).filter(replaced);
@@ -347,12 +347,12 @@ impl Hub {
     /// Checks whether a session with the peer may begin. The error is the reason for a refusal.
     fn admits(&self, peer: &Peer) -> Result<(), String> {
         if self.own.plane == Plane::Raft {
-            self.has_free_place(peer)?;
+            self.check_no_rival_session(peer)?;
         }
         self.owner.admits(peer)
     }
 
-    fn has_free_place(&self, peer: &Peer) -> Result<(), String> {
+    fn check_no_rival_session(&self, peer: &Peer) -> Result<(), String> {
         let Some(live) = self.session(peer.node) else { return Ok(()) };
         if self.session_of_twin(peer).is_some() {
             let (node, address) = (peer.node, &live.peer.address);

@@ -8,7 +8,7 @@ use crate::session::{Owner, PeerStatus, Session, Settings};
 use ::raft::eraftpb::MessageType;
 use async_trait::async_trait;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::raft::{Places, Settings as RaftSettings};
+use chronik_core::metadata::raft::{MemberDirectories, Settings as RaftSettings};
 use chronik_core::raft_transport::{Event, Message, Peer as RaftPeer, RaftNetwork, RaftTransport, Replaced};
 use chronik_core::{RELEASE, release_numbers};
 pub use chronik_proto_cluster::frames::{ANSWER, ASK, RAFT};
@@ -81,8 +81,8 @@ impl RaftLanes {
 
     /// Updates the known data directories of the quorum's members. Nodes are informed about their own, and sessions
     /// with replaced directories end.
-    pub fn set_places(&self, places: Places) {
-        self.hub.identity().set_places(places);
+    pub fn set_member_directories(&self, member_directories: MemberDirectories) {
+        self.hub.identity().set_member_directories(member_directories);
         self.hub.end_replaced();
     }
 
@@ -150,8 +150,8 @@ impl RaftNetwork for RaftLanes {
         self.identify_node(at).await
     }
 
-    fn set_places(&self, places: Places) {
-        self.set_places(places);
+    fn set_member_directories(&self, member_directories: MemberDirectories) {
+        self.set_member_directories(member_directories);
     }
 
     fn cluster_id(&self) -> String {

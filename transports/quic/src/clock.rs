@@ -14,37 +14,37 @@ use std::time::{Duration, Instant};
 /// The longest gap between two readings that counts.
 pub const GAP_MAX: Duration = Duration::from_secs(2);
 /// A reading is recorded only this long after the last recorded one, so that most readings write nothing.
-const NOTE_EVERY_MS: u64 = 100;
+const RECORD_EVERY_MS: u64 = 100;
 
 #[derive(Debug)]
 pub struct Clock {
     start: Instant,
     /// The system's time since the start at the last recorded reading. It is stored after `skipped_ms`, and loaded
     /// before it.
-    noted_ms: AtomicU64,
+    recorded_ms: AtomicU64,
     skipped_ms: AtomicU64,
     /// Lets only one thread skip a gap.
-    noting: Mutex<()>,
+    recording: Mutex<()>,
 }
 
 impl Clock {
     pub fn new(start: Instant) -> Self {
-        Self { start, noted_ms: AtomicU64::new(0), skipped_ms: AtomicU64::new(0), noting: Mutex::new(()) }
+        Self { start, recorded_ms: AtomicU64::new(0), skipped_ms: AtomicU64::new(0), recording: Mutex::new(()) }
     }
 
     /// `system` reads the system's clock. That happens last, so a pause within this call cannot turn the result back.
     pub fn now(&self, system: impl Fn() -> Instant) -> Instant {
-        let noted_ms = self.noted_ms.load(Ordering::Acquire);
+        let recorded_ms = self.recorded_ms.load(Ordering::Acquire);
         let skipped = self.skipped();
         let now = system();
-        if self.ms_at(now) < noted_ms + NOTE_EVERY_MS {
+        if self.ms_at(now) < recorded_ms + RECORD_EVERY_MS {
             return now - skipped;
         }
-        let _noting = self.noting.lock().unwrap_or_else(PoisonError::into_inner);
+        let _recording = self.recording.lock().unwrap_or_else(PoisonError::into_inner);
         let now = system();
-        let gap_ms = self.ms_at(now).saturating_sub(self.noted_ms.load(Ordering::Acquire));
+        let gap_ms = self.ms_at(now).saturating_sub(self.recorded_ms.load(Ordering::Acquire));
         self.skipped_ms.fetch_add(gap_ms.saturating_sub(GAP_MAX.as_millis() as u64), Ordering::AcqRel);
-        self.noted_ms.store(self.ms_at(now), Ordering::Release);
+        self.recorded_ms.store(self.ms_at(now), Ordering::Release);
         now - self.skipped()
     }
 

@@ -21,7 +21,7 @@ const READ_PARTS: usize = 64;
 /// KiB there are so many slices in flight that this took a third of both ends' processor time.
 const SHORT_BYTES: usize = 32 << 10;
 /// Maximum size of the combined slices.
-const GATHERED_BYTES: usize = 64 << 10;
+const COALESCED_BYTES: usize = 64 << 10;
 /// Time limit for delivering the remaining data of a lane that is finished.
 const FINISH_WITHIN: Duration = Duration::from_secs(1);
 
@@ -49,7 +49,7 @@ struct Sender {
 #[async_trait]
 impl LaneSender for Sender {
     async fn send(&mut self, frames: &mut VecDeque<Frame>) -> Result<(), LinkError> {
-        let mut slices = gathered(slices_of(frames));
+        let mut slices = coalesced(slices_of(frames));
         self.stream.write_all_chunks(&mut slices).await.map_err(|why| match why {
             WriteError::ConnectionLost(_) | WriteError::ClosedStream | WriteError::ZeroRttRejected => broken(why),
             // The peer has closed the lane.
@@ -71,26 +71,26 @@ impl LaneSender for Sender {
 }
 
 /// Combines short slices; see [`SHORT_BYTES`].
-fn gathered(slices: Vec<Bytes>) -> Vec<Bytes> {
+fn coalesced(slices: Vec<Bytes>) -> Vec<Bytes> {
     let is_short = |slice: &Bytes| slice.len() < SHORT_BYTES;
     let mut short_bytes: usize = slices.iter().filter(|slice| is_short(slice)).map(Bytes::len).sum();
-    let mut gathered = Vec::with_capacity(slices.len());
-    let mut short = BytesMut::with_capacity(short_bytes.min(GATHERED_BYTES));
+    let mut coalesced = Vec::with_capacity(slices.len());
+    let mut short = BytesMut::with_capacity(short_bytes.min(COALESCED_BYTES));
     for slice in slices {
         if !is_short(&slice) {
-            gathered.extend((!short.is_empty()).then(|| short.split().freeze()));
-            gathered.push(slice);
+            coalesced.extend((!short.is_empty()).then(|| short.split().freeze()));
+            coalesced.push(slice);
             continue;
         }
         if short.capacity() - short.len() < slice.len() {
-            gathered.extend((!short.is_empty()).then(|| short.split().freeze()));
-            short = BytesMut::with_capacity(short_bytes.min(GATHERED_BYTES));
+            coalesced.extend((!short.is_empty()).then(|| short.split().freeze()));
+            short = BytesMut::with_capacity(short_bytes.min(COALESCED_BYTES));
         }
         short_bytes -= slice.len();
         short.extend_from_slice(&slice);
     }
-    gathered.extend((!short.is_empty()).then(|| short.freeze()));
-    gathered
+    coalesced.extend((!short.is_empty()).then(|| short.freeze()));
+    coalesced
 }
 
 struct Receiver(Pieces<Datagrams>);
@@ -129,7 +129,7 @@ impl Source for Datagrams {
     }
 
     fn buffered(&mut self) -> Option<Bytes> {
-        self.unread.next().map(|place| std::mem::take(&mut self.parts[place]))
+        self.unread.next().map(|index| std::mem::take(&mut self.parts[index]))
     }
 }
 
@@ -147,10 +147,10 @@ mod tests {
         let long = slice(9, SHORT_BYTES);
         let mut slices: Vec<_> = (0..100).map(|byte| slice(byte, 1_000)).collect();
         slices.insert(3, long.clone());
-        let gathered = gathered(slices.clone());
-        assert_eq!(gathered.concat(), slices.concat());
-        let bytes: Vec<_> = gathered.iter().map(Bytes::len).collect();
+        let coalesced = coalesced(slices.clone());
+        assert_eq!(coalesced.concat(), slices.concat());
+        let bytes: Vec<_> = coalesced.iter().map(Bytes::len).collect();
         assert_eq!(bytes, [3_000, SHORT_BYTES, 62_000, 35_000]);
-        assert_eq!(gathered[1].as_ptr(), long.as_ptr(), "shared");
+        assert_eq!(coalesced[1].as_ptr(), long.as_ptr(), "shared");
     }
 }

@@ -104,7 +104,7 @@ impl Drop for Held {
 
 /// Holds the connection to an endpoint. It is locked while the connection is made, which may take long. Each endpoint
 /// has its own lock, so that an unresponsive node does not delay dialling others.
-type Place = tokio::sync::Mutex<Weak<Held>>;
+type ConnectionCell = tokio::sync::Mutex<Weak<Held>>;
 
 /// The QUIC transport.
 pub struct QuicLink {
@@ -115,7 +115,7 @@ pub struct QuicLink {
     local_address: Option<IpAddr>,
     /// The sockets for outgoing connections, by address family. Created on first use, inside the Tokio runtime.
     diallers: Mutex<BTreeMap<bool, quinn::Endpoint>>,
-    connections: Mutex<BTreeMap<(String, u16), Arc<Place>>>,
+    connections: Mutex<BTreeMap<(String, u16), Arc<ConnectionCell>>>,
 }
 
 /// Gives up the sockets for outgoing connections when an attempt fails or is abandoned. A firewall that drops the packets of one
@@ -178,22 +178,22 @@ impl QuicLink {
 
     /// Returns the connection that other lanes to this endpoint use, or creates one.
     async fn connection(&self, to: &Endpoint) -> Result<Arc<Held>, LinkError> {
-        let place = {
+        let cell = {
             let mut connections = self.connections.lock().unwrap_or_else(PoisonError::into_inner);
             // Entries that are being dialled are referenced elsewhere. Of the others, only open connections are kept.
-            connections.retain(|_, place| {
-                Arc::strong_count(place) > 1 || place.try_lock().is_ok_and(|held| held.strong_count() > 0)
+            connections.retain(|_, cell| {
+                Arc::strong_count(cell) > 1 || cell.try_lock().is_ok_and(|held| held.strong_count() > 0)
             });
             connections.entry((to.host.clone(), to.port)).or_default().clone()
         };
         // Serialised, so that lanes of a session that are dialled at the same time share a connection.
-        let mut place = place.lock().await;
-        let open = place.upgrade();
+        let mut cell = cell.lock().await;
+        let open = cell.upgrade();
         if let Some(open) = open.filter(|open| open.0.close_reason().is_none()) {
             return Ok(open);
         }
         let held = Held::new(self.connect(to).await?);
-        *place = Arc::downgrade(&held);
+        *cell = Arc::downgrade(&held);
         Ok(held)
     }
 }

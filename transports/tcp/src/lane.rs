@@ -243,20 +243,20 @@ mod tests {
         // Every combination of two successive lengths.
         let lengths: Vec<usize> =
             lengths.iter().flat_map(|first| lengths.iter().flat_map(|next| [*first, *next])).collect();
-        let body = |place: usize, length: usize| vec![place as u8; length];
+        let body = |index: usize, length: usize| vec![index as u8; length];
         let (mut pipe, mut receiver) = pipe();
         receiver.set_frame_bytes_max(usize::MAX);
         let write = async {
-            for (place, &length) in lengths.iter().enumerate() {
+            for (index, &length) in lengths.iter().enumerate() {
                 let head = head(u32::try_from(length).expect("a length"));
-                pipe.write_all(&[&head[..], &body(place, length)].concat()).await.expect("it is read");
+                pipe.write_all(&[&head[..], &body(index, length)].concat()).await.expect("it is read");
             }
         };
         let read = async {
             let mut before = None;
-            for (place, &length) in lengths.iter().enumerate() {
+            for (index, &length) in lengths.iter().enumerate() {
                 let received = receiver.receive().await.expect("a frame").expect("not the end").into_body();
-                assert!(received == body(place, length), "{length} bytes after {before:?}");
+                assert!(received == body(index, length), "{length} bytes after {before:?}");
                 before = Some(length);
             }
         };
@@ -271,8 +271,8 @@ mod tests {
             pipe.write_all(&[&head(3)[..], b"abc"].concat()).await.expect("there is room");
             kept.push(receiver.receive().await.expect("a frame").expect("not the end").into_body());
         }
-        let places = kept.iter().map(|body| body.as_ptr() as usize);
-        let (first, last) = (places.clone().min(), places.max());
+        let addresses = kept.iter().map(|body| body.as_ptr() as usize);
+        let (first, last) = (addresses.clone().min(), addresses.max());
         assert!(first.zip(last).is_some_and(|(first, last)| last - first < READ_BYTES), "all must share one buffer");
     }
 }

@@ -156,9 +156,9 @@ pub fn resource_kind(text: &str) -> Result<ResourceKind, Failure> {
 
 fn named<T: Copy, const N: usize>(text: &str, all: [T; N], name: fn(T) -> &'static str) -> Result<T, Failure> {
     let names = all.map(|one| words(name(one)));
-    let place = names.iter().position(|name| name == text);
-    place
-        .map(|place| all[place])
+    let index = names.iter().position(|name| name == text);
+    index
+        .map(|index| all[index])
         .ok_or_else(|| Failure::usage(format!("{text:.40} is not one of {}", names.join(", "))))
 }
 

@@ -45,7 +45,7 @@ impl<'a> Value<'a> {
         value.unwrap_or(Self::Bytes(json))
     }
 
-    pub fn of_typed(typed: &'a Typed) -> Self {
+    pub(crate) fn of_typed(typed: &'a Typed) -> Self {
         if typed.is_number { Self::Number(&typed.text) } else { Self::Text(Cow::Borrowed(&typed.text)) }
     }
 
@@ -83,7 +83,7 @@ impl Comparison {
         Self { operator, literal, unquoted, time, lacks_zone }
     }
 
-    pub fn is_met_by(&self, value: &Value<'_>) -> bool {
+    pub(crate) fn is_met_by(&self, value: &Value<'_>) -> bool {
         match self.operator {
             Operator::Equal => self.equals(value),
             Operator::NotEqual => !self.equals(value),

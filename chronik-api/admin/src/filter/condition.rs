@@ -44,7 +44,7 @@ impl Condition {
         Ok(Self { subject, comparison: Comparison::new(operator, literal), seen: Seen::default() })
     }
 
-    pub fn is_on_a_field(&self) -> bool {
+    pub(crate) fn is_on_a_field(&self) -> bool {
         matches!(self.subject, Subject::Field(..))
     }
 }

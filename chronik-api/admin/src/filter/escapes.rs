@@ -18,10 +18,10 @@ pub(super) fn resolved(json: &[u8]) -> Option<Vec<u8>> {
     }
     let mut text = Vec::with_capacity(json.len());
     let mut copied = 0;
-    for (place, character) in escapes(json) {
-        text.extend_from_slice(&json[copied..place.start]);
+    for (range, character) in escapes(json) {
+        text.extend_from_slice(&json[copied..range.start]);
         text.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-        copied = place.end;
+        copied = range.end;
     }
     if copied == 0 {
         return None;
@@ -33,11 +33,11 @@ pub(super) fn resolved(json: &[u8]) -> Option<Vec<u8>> {
 /// The offset in the JSON for an offset in its [`resolved`] text.
 pub(super) fn offset_in_json(json: &[u8], resolved_offset: usize) -> usize {
     let mut offset = resolved_offset;
-    for (place, character) in escapes(json) {
-        if place.start >= offset {
+    for (range, character) in escapes(json) {
+        if range.start >= offset {
             break;
         }
-        offset += place.len() - character.len_utf8();
+        offset += range.len() - character.len_utf8();
     }
     offset
 }

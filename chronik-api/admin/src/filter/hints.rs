@@ -66,7 +66,7 @@ impl Seen {
         }
     }
 
-    pub fn add_other_headers<'r>(&mut self, headers: impl Iterator<Item = &'r [u8]>) {
+    pub(crate) fn add_other_headers<'r>(&mut self, headers: impl Iterator<Item = &'r [u8]>) {
         if self.count_missing() {
             for name in headers.take(NAMES_MAX).filter_map(|name| str::from_utf8(name).ok()) {
                 self.add_name(format!(".{name}"));
@@ -74,7 +74,7 @@ impl Seen {
         }
     }
 
-    pub fn add_other_fields(&mut self, json: &[u8]) {
+    pub(crate) fn add_other_fields(&mut self, json: &[u8]) {
         if self.count_missing() {
             let mut values_left = NAMES_MAX;
             self.add_paths(fields::trimmed(json), "", &mut values_left);

@@ -11,8 +11,8 @@ mod comparison;
 mod condition;
 mod escapes;
 mod fields;
+mod highlights;
 mod hints;
-mod marks;
 mod number;
 mod pattern;
 #[cfg(test)]

@@ -30,7 +30,7 @@ impl<'a> Number<'a> {
     }
 
     /// Also takes the words that decoded records have for infinite numbers.
-    pub fn parse_with_infinity(text: &'a str) -> Option<Self> {
+    pub(crate) fn parse_with_infinity(text: &'a str) -> Option<Self> {
         match text {
             "Infinity" => Some(Self { sign: 1, magnitude: i64::MAX, digits: "1" }),
             "-Infinity" => Some(Self { sign: -1, magnitude: i64::MAX, digits: "1" }),

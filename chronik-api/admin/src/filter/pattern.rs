@@ -62,16 +62,16 @@ impl Pattern {
     }
 
     /// The byte ranges of the first matches: up to `most` as the bytes are written, and as many with resolved escapes.
-    pub fn places(&self, bytes: &[u8], most: usize) -> Vec<Range<usize>> {
+    pub fn ranges(&self, bytes: &[u8], most: usize) -> Vec<Range<usize>> {
         let build = || nondeterministic(&expressions::translate(&self.expression, Dialect::Re2).ok()?);
         let Some(locator) = self.locator.get_or_init(build) else { return Vec::new() };
-        let mut places: Vec<_> = locator.find_iter(bytes).take(most).map(|found| found.range()).collect();
+        let mut ranges: Vec<_> = locator.find_iter(bytes).take(most).map(|found| found.range()).collect();
         if let Some(text) = escapes::resolved(bytes) {
             for found in locator.find_iter(&text).take(most) {
-                places.push(escapes::offset_in_json(bytes, found.start())..escapes::offset_in_json(bytes, found.end()));
+                ranges.push(escapes::offset_in_json(bytes, found.start())..escapes::offset_in_json(bytes, found.end()));
             }
         }
-        places
+        ranges
     }
 }
 

@@ -117,8 +117,8 @@ fn numbers_are_compared_exactly() {
         "18446744073709551616",
         "18446744073709551617",
     ];
-    for (place, lower) in ascending.iter().enumerate() {
-        for higher in &ascending[place + 1..] {
+    for (index, lower) in ascending.iter().enumerate() {
+        for higher in &ascending[index + 1..] {
             for quote in ["", "\""] {
                 let is_met = |json: &str, operator: &str, other: &str| {
                     has(&format!("{quote}{json}{quote}"), &format!("value.{operator}{other}"))
@@ -289,15 +289,16 @@ fn a_condition_that_cannot_match_gets_a_hint() {
 }
 
 #[test]
-fn marks_are_at_the_matches() {
+fn highlights_are_at_the_matches() {
     let json = r#"{"name":"ä Zo\u00eb, zoë","items":[{"n":1},{"n": 20},{"n":3}]}"#;
     let filter = filter(&["value.items.*.n>2", "key=17", "header.h=1"], &[r"na", "ame", "x*"], UNTYPED).expect("valid");
     let filter = filter.containing("ZOË");
-    let marked: Vec<&str> = filter.marks(Part::Value, json, None).into_iter().map(|place| &json[place]).collect();
-    assert_eq!(marked, ["name", r"Zo\u00eb", "zoë", "20", "3"]);
-    assert_eq!(filter.marks(Part::Key, "17", None).first(), Some(&(0..2)));
-    assert_eq!(filter.marks_in_header(b"h", "1").first(), Some(&(0..1)));
-    assert!(filter.marks_in_header(b"h", "2").is_empty() && filter.marks_in_header(b"other", "1").is_empty());
+    let highlighted: Vec<&str> =
+        filter.highlights(Part::Value, json, None).into_iter().map(|range| &json[range]).collect();
+    assert_eq!(highlighted, ["name", r"Zo\u00eb", "zoë", "20", "3"]);
+    assert_eq!(filter.highlights(Part::Key, "17", None).first(), Some(&(0..2)));
+    assert_eq!(filter.highlights_in_header(b"h", "1").first(), Some(&(0..1)));
+    assert!(filter.highlights_in_header(b"h", "2").is_empty() && filter.highlights_in_header(b"other", "1").is_empty());
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Warnings about records that a group will not get after a topic is deleted or restored.
 
-use crate::configs::Described;
-use crate::configs::Owner;
+use crate::configs::{Described, Owner};
 use crate::hints::explained;
 use crate::plans::{Remark, group_in_command};
 use chronik_client::offsets::Offsets;

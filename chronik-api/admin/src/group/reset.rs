@@ -1,7 +1,7 @@
 //! Plans and commits new offsets of a group.
 
 use crate::failure::Failure;
-use crate::offsets::{Found, Place};
+use crate::offsets::{Found, OffsetSpec};
 use crate::plans::{Refusal, Remark, group_in_command};
 use crate::rights;
 use crate::text::counted;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 /// Where a group continues in each partition.
 #[derive(Clone, Copy, Debug)]
 pub enum Position {
-    At(Place),
+    At(OffsetSpec),
     /// This many offsets after the present one.
     Shifted(i64),
 }
@@ -49,7 +49,7 @@ pub fn unreadable<'a>(client: &mut Client, topics: impl Iterator<Item = &'a str>
 /// Warns of offsets that a log lacks. They are no error, since the partitions of a topic have different ends.
 pub fn missing_offsets(resets: &[Reset]) -> Vec<Remark> {
     let mut remarks = Vec::new();
-    for (side, place, effect) in [
+    for (side, relation, effect) in [
         (Ordering::Greater, "after the end", "the end, which skips all present records"),
         (Ordering::Less, "before the start", "the oldest record"),
     ] {
@@ -58,10 +58,10 @@ pub fn missing_offsets(resets: &[Reset]) -> Vec<Remark> {
         let others: Vec<&Reset> = outside.collect();
         let partitions = counted(1 + others.len(), "partition");
         let warning = if others.iter().all(|at| at.wanted == Some(wanted)) {
-            format!("offset {wanted} is {place} of {partitions} ({to} in partition {partition} of {topic}). It is")
+            format!("offset {wanted} is {relation} of {partitions} ({to} in partition {partition} of {topic}). It is")
         } else {
             format!(
-                "the offsets of {partitions} are {place}, such as {wanted} in partition {partition} of {topic}. Each is"
+                "the offsets of {partitions} are {relation}, such as {wanted} in partition {partition} of {topic}. Each is"
             )
         };
         remarks.push(Remark::Warning(format!("{warning} replaced by {effect}.")));
@@ -106,8 +106,8 @@ pub fn plan(
             Failure::failed(format!("group {group} has no {kind} offsets: name the topics with --topic")).into()
         );
     }
-    let place = if let Position::At(place) = position { place } else { Place::Latest };
-    let wanted = if let Place::At(offset) = place { Some(offset) } else { None };
+    let spec = if let Position::At(spec) = position { spec } else { OffsetSpec::Latest };
+    let wanted = if let OffsetSpec::At(offset) = spec { Some(offset) } else { None };
     let mut resets = Vec::new();
     for name in topics {
         let mut topic: Topic = match client.topic(&name, false) {
@@ -118,7 +118,7 @@ pub fn plan(
             topic => topic?,
         };
         topic.keep(chosen.partitions).map_err(Failure::usage)?;
-        for (partition, found) in place.find(client, &topic)? {
+        for (partition, found) in spec.find(client, &topic)? {
             let before = present.get(&(name.clone(), partition)).map(|progress| progress.offset);
             let to = match (position, before) {
                 (Position::At(_), _) => found.inside(),

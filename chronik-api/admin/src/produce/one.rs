@@ -1,7 +1,6 @@
 //! Writes a single record as `chronik produce --input json` does, with the present time. The console uses it.
 
-use crate::produce::encode;
-use crate::produce::encode::Encoder;
+use crate::produce::encode::{self, Encoder};
 
 use super::json;
 use chronik_client::producer::{Acks, Origin, Producer};

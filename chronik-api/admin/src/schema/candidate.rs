@@ -1,8 +1,7 @@
 //! Checks and registers a schema, for the command and the console.
 
 use super::references;
-use crate::schema::registry::NO_ROUTE;
-use crate::schema::registry::{found, is_gone, schema_of, version_of};
+use crate::schema::registry::{NO_ROUTE, found, is_gone, schema_of, version_of};
 use chronik_wire::schemas::{
     Answer, Config, Deleted, Error, LATEST, Page, Request, Schema, Source, Verdict, code, decoder,
 };

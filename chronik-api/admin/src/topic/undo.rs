@@ -7,22 +7,22 @@ use crate::text::{counted, date};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::undo::{Command, Restore, UNDO};
 use chronik_proto_kafka::ErrorCode;
-use chronik_wire::operations::reports::{Kept, Text};
+use chronik_wire::operations::reports::{SoftDeleted, Text};
 use chronik_wire::operations::{ListKept, Operation, Undo};
 
-pub fn describe(kept: &Kept) -> String {
-    match kept.is_topic() {
-        true => format!("topic {}, deleted at {}", kept.topic, date(kept.since_ms)),
-        false => format!("the records that a lower retention has removed from topic {}", kept.topic),
+pub fn describe(soft_deleted: &SoftDeleted) -> String {
+    match soft_deleted.is_topic() {
+        true => format!("topic {}, deleted at {}", soft_deleted.topic, date(soft_deleted.since_ms)),
+        false => format!("the records that a lower retention has removed from topic {}", soft_deleted.topic),
     }
 }
 
-pub fn with_amount(kept: &Kept) -> String {
-    format!("{} ({})", describe(kept), counted(kept.partitions, "partition"))
+pub fn with_amount(soft_deleted: &SoftDeleted) -> String {
+    format!("{} ({})", describe(soft_deleted), counted(soft_deleted.partitions, "partition"))
 }
 
 /// Runs an operation on soft-deleted data. Apache Kafka has none.
-pub fn on_kept<O: Operation<Report: Default>>(
+pub fn operate_on_soft_deleted<O: Operation<Report: Default>>(
     client: &mut Client,
     request: &O,
     doing: &str,
@@ -38,24 +38,24 @@ pub fn on_kept<O: Operation<Report: Default>>(
 }
 
 /// Everything that can be restored, by name, and the newest first. The controller knows of the latest deletions.
-pub fn all_kept(client: &mut Client) -> Result<Vec<Kept>, ClientError> {
-    let mut all = on_kept(client, &ListKept {}, "listing deleted topics")?;
+pub fn all_soft_deleted(client: &mut Client) -> Result<Vec<SoftDeleted>, ClientError> {
+    let mut all = operate_on_soft_deleted(client, &ListKept {}, "listing deleted topics")?;
     all.sort_by(|one, other| one.topic.cmp(&other.topic).then(other.since_ms.cmp(&one.since_ms)));
     Ok(all)
 }
 
 /// The entries with this name and id. There is at least one.
-pub fn select(client: &mut Client, name: &str, id: Option<&str>) -> Result<Vec<Kept>, Refusal> {
-    let mut kept = all_kept(client)?;
-    kept.retain(|kept| kept.topic == name && id.is_none_or(|id| id == kept.id));
-    if kept.is_empty() {
+pub fn select(client: &mut Client, name: &str, id: Option<&str>) -> Result<Vec<SoftDeleted>, Refusal> {
+    let mut soft_deleted = all_soft_deleted(client)?;
+    soft_deleted.retain(|soft_deleted| soft_deleted.topic == name && id.is_none_or(|id| id == soft_deleted.id));
+    if soft_deleted.is_empty() {
         let with_id = id.map(|id| format!(" with the id {id}")).unwrap_or_default();
         let hidden = if acl::may_hide(client) { ", or this user may not describe it" } else { "" };
         return Err(Failure::failed(format!(
             "there is no soft-deleted data of topic {name}{with_id}{hidden}. `chronik topic list --deleted` shows what can be restored"
         )).into());
     }
-    Ok(kept)
+    Ok(soft_deleted)
 }
 
 pub fn send(client: &mut Client, name: &str, command: Command, dry_run: bool, doing: &str) -> Result<(), ClientError> {
@@ -64,7 +64,7 @@ pub fn send(client: &mut Client, name: &str, command: Command, dry_run: bool, do
 
 /// A restore that is not sent yet.
 pub struct Plan {
-    pub kept: Kept,
+    pub soft_deleted: SoftDeleted,
     /// The number of earlier entries with its name.
     pub earlier: usize,
     how: Restore,
@@ -76,11 +76,12 @@ pub struct Plan {
 /// Without an id, it takes the newest entry of the name.
 pub fn plan(client: &mut Client, name: &str, id: Option<&str>, how: Restore) -> Result<Plan, Refusal> {
     let mut all = select(client, name, id)?;
-    if how.replaces && all.iter().any(Kept::is_topic) {
-        all.retain(Kept::is_topic);
+    if how.replaces && all.iter().any(SoftDeleted::is_topic) {
+        all.retain(SoftDeleted::is_topic);
     }
-    let kept = all.remove(0);
-    let mirrored = if kept.is_topic() { None } else { crate::mirror_locks::among(client, &[name.to_owned()]).pop() };
+    let soft_deleted = all.remove(0);
+    let mirrored =
+        if soft_deleted.is_topic() { None } else { crate::mirror_locks::among(client, &[name.to_owned()]).pop() };
     let is_copy = mirrored.as_ref().is_some_and(|topic| topic.mirror.state.is_before_switch());
     let mut remarks = Vec::new();
     if is_copy {
@@ -93,7 +94,7 @@ pub fn plan(client: &mut Client, name: &str, id: Option<&str>, how: Restore) -> 
         let text = "Records that were removed while the topic followed its source can only be restored there.";
         remarks.push(Remark::Note(text.into()));
     }
-    Ok(Plan { kept, earlier: all.len(), how, is_copy, remarks })
+    Ok(Plan { soft_deleted, earlier: all.len(), how, is_copy, remarks })
 }
 
 /// A topic after its restore.
@@ -115,27 +116,30 @@ impl Plan {
     /// What is restored, like "topic orders, deleted at … (3 partitions)".
     pub fn what(&self) -> String {
         if self.is_copy {
-            format!("only the former retention of topic {}", self.kept.topic)
+            format!("only the former retention of topic {}", self.soft_deleted.topic)
         } else {
-            with_amount(&self.kept)
+            with_amount(&self.soft_deleted)
         }
     }
 
     pub fn apply(&self, client: &mut Client, dry_run: bool) -> Result<(), ClientError> {
-        let Kept { topic, key, .. } = &self.kept;
-        let command =
-            if self.kept.is_topic() { Command::Restore(key.0, self.how) } else { Command::RestoreRecords(key.0) };
+        let SoftDeleted { topic, key, .. } = &self.soft_deleted;
+        let command = if self.soft_deleted.is_topic() {
+            Command::Restore(key.0, self.how)
+        } else {
+            Command::RestoreRecords(key.0)
+        };
         send(client, topic, command, dry_run, &format!("restoring topic {topic}"))
     }
 
     /// Waits until the client's broker knows the topic, so that scripts can use it immediately.
     pub fn wait(&self, client: &mut Client) -> Result<Restored, ClientError> {
-        let Kept { topic, key, .. } = &self.kept;
+        let SoftDeleted { topic, key, .. } = &self.soft_deleted;
         let described = client.retry(|client| match client.describe_topic(topic, false)? {
             described if described.topic_id.0 == key.0.0 => Ok(described),
             _ => Err(ClientError::not_yet("waiting for the restored topic")),
         })?;
-        let has_only_records = !self.kept.is_topic() && !self.is_copy;
+        let has_only_records = !self.soft_deleted.is_topic() && !self.is_copy;
         Ok(Restored {
             replicas: described.partitions.iter().map(|partition| partition.replica_nodes.len()).min().unwrap_or(0),
             offline: described.partitions.iter().filter(|partition| partition.leader_id < 0).count(),

@@ -2,8 +2,7 @@
 
 use crate::failure::Failure;
 use crate::plans::Refusal;
-use crate::user;
-use crate::user::{alter, described, new_salt, to_json, upsertion, what_was_done};
+use crate::user::{self, alter, described, new_salt, to_json, upsertion, what_was_done};
 use chronik_client::{Client, ClientError};
 use chronik_core::security::{Principal, ScramMechanism, check_new_user};
 use chronik_proto_kafka::ErrorCode;

@@ -1,7 +1,6 @@
 //! The super users of a running cluster: the value of `super.users` for all brokers.
 
-use crate::configs;
-use crate::configs::{Operation, Owner};
+use crate::configs::{self, Operation, Owner};
 use chronik_client::{Client, ClientError};
 use chronik_core::metadata::access::parse_super_users;
 use chronik_core::security::{Principal, SUPER_USERS};

@@ -135,11 +135,11 @@ fn a_resumed_copy_passes_a_compaction_only_while_its_tombstones_must_exist() {
         let mut bench = Bench::new();
         bench.copy.log.began = Some(Began { at_ms: 1_000, delete_retention_ms: 500 });
         bench.copy = Copy::resumed(bench.copy.log.clone(), &bench.store);
-        bench.copy.note_time(1_100..1_101, 500);
+        bench.copy.record_fetch_time(1_100..1_101, 500);
         assert!(!bench.take(response(&[batch(8..9, 1)]), 11).is_complete);
         // It is interrupted again, which gains no time.
         bench.copy = Copy::resumed(bench.copy.log.clone(), &bench.store);
-        bench.copy.note_time(1_102..now_ms, delete_retention_ms);
+        bench.copy.record_fetch_time(1_102..now_ms, delete_retention_ms);
         bench.take(response(&[filler(9..10), batch(10..11, 1)]), 11);
         assert_eq!(bench.copy.log.end(), if goes_on { 11 } else { 0 }, "{now_ms}, {delete_retention_ms}");
     }

@@ -136,7 +136,7 @@ impl Directory {
     }
 
     /// Opens a directory for a command that only reads. It may be on a read-only medium.
-    pub fn for_reading(root: &Path) -> Result<Self, BackupError> {
+    pub(crate) fn for_reading(root: &Path) -> Result<Self, BackupError> {
         let path = root.join(LOCK);
         match File::open(&path) {
             Ok(lock) => {
@@ -271,7 +271,7 @@ impl Medium for Directory {
         path.try_exists().map_err(BackupError::io(&path))
     }
 
-    fn note_older_source(&self, why: &str) -> Result<(), BackupError> {
+    fn record_older_source(&self, why: &str) -> Result<(), BackupError> {
         let path = self.root.join(OLDER_SOURCE);
         append(&path, true, why.as_bytes())?;
         sync(&path)?;

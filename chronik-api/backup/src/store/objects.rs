@@ -114,7 +114,7 @@ fn with_remedy(error: &StoreError) -> String {
 }
 
 impl Objects {
-    pub fn for_reading(url: &str, bucket: &Bucket) -> Self {
+    pub(crate) fn for_reading(url: &str, bucket: &Bucket) -> Self {
         Self { url: url.into(), bucket: bucket.clone(), writes: false, state: Mutex::default() }
     }
 
@@ -491,7 +491,7 @@ impl Medium for Objects {
         Ok(self.get(OLDER_SOURCE)?.is_some())
     }
 
-    fn note_older_source(&self, why: &str) -> Result<(), BackupError> {
+    fn record_older_source(&self, why: &str) -> Result<(), BackupError> {
         let write = self.bucket.create(OLDER_SOURCE.into(), Bytes::from(why.to_owned()));
         write.wait().map(drop).map_err(self.failed(OLDER_SOURCE))
     }

@@ -218,7 +218,7 @@ impl Filling<'_> {
                 return Err(BackupError::Refused("another partition has failed".into()));
             }
             let header = batch.header;
-            producers.note(&header, EndMarker::of(&batch), now, header.next_offset());
+            producers.record(&header, EndMarker::of(&batch), now, header.next_offset());
             if self.finds_schemas {
                 // Records that no consumer can read name no schema. They are restored like all others.
                 let _ = unread.read_batch(&batch, false, |record| {
@@ -243,7 +243,7 @@ impl Filling<'_> {
     }
 
     /// Fails unless each partition still has all its records. Hours may have passed since the first one was complete.
-    pub fn check_ends(&self, client: &mut Client, ends: &BTreeMap<i32, i64>) -> Result<(), BackupError> {
+    pub(crate) fn check_ends(&self, client: &mut Client, ends: &BTreeMap<i32, i64>) -> Result<(), BackupError> {
         let mut leaders = self.leaders(client, ends.len());
         let found = leaders.retry(|client, partitions| {
             let found = partitions.iter().zip(client.mirrored_ends(partitions, |_| 0)).map(|(partition, ends)| {

@@ -81,7 +81,7 @@ impl Group {
     }
 
     /// Saves the operator a restore that fails at its end. Only the coordinator's check in [`Group::set`] is safe.
-    pub fn check_is_empty(&self, client: &mut Client) -> Result<(), BackupError> {
+    pub(crate) fn check_is_empty(&self, client: &mut Client) -> Result<(), BackupError> {
         match client.retry_anywhere(|client| groups::find(client, &self.name)) {
             Ok(group) if Offsets::of(group.kind) != self.kind => Err(BackupError::Refused(format!(
                 "group {} cannot get its offsets: it is a {} group here, and a {} group in the backup\n  Delete it with \

@@ -1,11 +1,10 @@
 //! `chronik cluster drain`: empties a node.
 
 use crate::configs;
-use crate::moves::{Left, Look, MoveArgs, PartitionState, Progress, conclude, follow, warn_of_room};
+use crate::moves::{Left, Look, MoveArgs, PartitionState, Progress, conclude, follow, warn_of_low_space};
 use crate::output::{self, about};
 use chronik_admin::configs::{Operation, Owner};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::text::{counted, size};
 use chronik_client::Client;
 use chronik_core::metadata::moves::{DRAIN, MOVE_RATE};
@@ -51,7 +50,7 @@ pub(super) fn run(args: &DrainArgs) -> Result<(), Failure> {
             about(left.time(rate))
         ))?;
     }
-    warn_of_room(left, &look);
+    warn_of_low_space(left, &look);
     if let hidden @ 1.. = left.replicas.saturating_sub(listed(&look, node)) {
         let hidden = counted(hidden, "replica");
         failure::note(&format!("The bytes and the time leave out {hidden} of topics that this user may not describe."));

@@ -32,7 +32,7 @@ fn limit(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) fn run(args: &HealthArgs) -> Result<(), Failure> {
-    let (mut source, mut noted) = (None, String::new());
+    let (mut source, mut last_printed) = (None, String::new());
     let health = follow(LOOK_EVERY, |waiting| {
         let answer = source.take().map_or_else(|| args.look.open(), Ok).and_then(|mut open| {
             let health = ask(&mut open, args.can_stop)?;
@@ -49,9 +49,9 @@ pub(super) fn run(args: &HealthArgs) -> Result<(), Failure> {
             Err(Failure::Unavailable(why)) if may_wait => why,
             Err(why) => return Err(why),
         };
-        if why != noted && waiting.is_time_to_print() {
+        if why != last_printed && waiting.is_time_to_print() {
             note(&format!("waiting: {why}"));
-            noted = why;
+            last_printed = why;
         }
         Ok(None)
     })?;

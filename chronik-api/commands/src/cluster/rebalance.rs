@@ -1,9 +1,8 @@
 //! `chronik cluster rebalance`: shows the controller's proposal, and executes it.
 
-use crate::ClientArgs;
-use crate::configs;
 use crate::moves::{Left, Look, PartitionState, Progress, conclude, follow};
 use crate::output::{Table, about};
+use crate::{ClientArgs, configs};
 use chronik_admin::configs::{Operation, Owner};
 use chronik_admin::failure::Failure;
 use chronik_admin::text::{counted, or_dash, size};
@@ -143,7 +142,7 @@ fn copies(proposal: &Proposal) -> Left {
     let (from, to): (BTreeSet<_>, BTreeSet<_>) = copies().map(|step| (step.from, step.to)).unzip();
     let bytes = copies().map(|step| step.bytes).fold(0, u64::saturating_add);
     // The leaders send, which need not be the nodes that give up replicas.
-    Left { replicas: copies().count(), bytes, lanes: from.len().min(to.len()), room: None }
+    Left { replicas: copies().count(), bytes, lanes: from.len().min(to.len()), usable_space: None }
 }
 
 fn print_proposal(Proposal { nodes, steps, advice, .. }: &Proposal, copies: Left, rate: u64) -> io::Result<()> {

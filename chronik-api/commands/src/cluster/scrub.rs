@@ -3,8 +3,7 @@
 use crate::announce::{DryRun, inventory};
 use crate::output::Table;
 use crate::{ClientArgs, broker};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::text::size;
 use chronik_client::{Client, To};
 use chronik_core::metadata::controller::forecast::Order;

@@ -118,8 +118,8 @@ impl Source<'_> {
             self.confirm_with(&status)?;
         }
         // A command that waits tries again and again.
-        static NOTED: Once = Once::new();
-        NOTED.call_once(|| note(&text));
+        static PRINTED: Once = Once::new();
+        PRINTED.call_once(|| note(&text));
         Ok(())
     }
 

@@ -3,9 +3,9 @@
 use super::source::{Source, SourceArgs};
 use crate::follow::follow;
 use crate::output::{Table, print_json};
-use chronik_admin::configs::{Operation, Owner};
+use chronik_admin::configs::{self, Operation, Owner};
+use chronik_admin::failure;
 use chronik_admin::failure::Failure;
-use chronik_admin::{configs, failure};
 use chronik_client::{Client, Role};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, TransportRules};

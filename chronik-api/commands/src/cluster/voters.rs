@@ -1,11 +1,9 @@
 //! `chronik cluster add-voter|remove-voter|unregister`: changes the voters and members of the cluster.
 
 use super::status::joined;
-use crate::ClientArgs;
 use crate::announce::{DryRun, inventory};
-use crate::output;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use crate::{ClientArgs, output};
+use chronik_admin::failure::{self, Failure};
 use chronik_client::{Client, ClientError, Role, To, check};
 use chronik_core::metadata::controller::forecast::Order;
 use chronik_core::names::CLUSTER_METADATA;

@@ -20,11 +20,10 @@ use super::schema::address::{AddressArgs, REGISTRY};
 use super::signals::stop_when_asked;
 use super::topic_patterns::TopicPatterns;
 use chronik_admin::failure::Failure;
-use chronik_admin::filter;
-use chronik_admin::filter::Filter;
+use chronik_admin::filter::{self, Filter};
 use chronik_admin::hints::explained;
 use chronik_admin::java_types::JavaType;
-use chronik_admin::offsets::Place;
+use chronik_admin::offsets::OffsetSpec;
 use chronik_admin::record_json::Readable;
 use chronik_admin::values;
 use chronik_client::leaders::{Led, partitions_in};
@@ -62,8 +61,8 @@ pub struct ConsumeArgs {
     #[arg(long, conflicts_with_all = ["offset", "timestamp"])]
     from_beginning: bool,
     /// Begin at this offset of each partition, or at its `beginning` or `end`. -N begins with its last N records
-    #[arg(long, short, allow_negative_numbers = true, conflicts_with = "timestamp", value_parser = Place::parse)]
-    offset: Option<Place>,
+    #[arg(long, short, allow_negative_numbers = true, conflicts_with = "timestamp", value_parser = OffsetSpec::parse)]
+    offset: Option<OffsetSpec>,
     /// Begin with the first record at or after this time: how long ago, like 10m, a date like 2026-05-01T08:00:00Z, or
     /// milliseconds since 1970
     #[arg(long, short, value_name = "TIME")]
@@ -165,19 +164,19 @@ impl ConsumeArgs {
             (Some(_), Some(_), Some(_)) => {
                 return Err(Failure::usage("a group stops at one offset: leave out --until-offset or --until-time"));
             }
-            (Some(_), Some(time), None) => (Some(Place::Time(time)), None),
-            _ => (self.until_offset.map(Place::At), until_ms),
+            (Some(_), Some(time), None) => (Some(OffsetSpec::Time(time)), None),
+            _ => (self.until_offset.map(OffsetSpec::At), until_ms),
         };
         let is_search = self.exit_at_end && !(self.conditions.is_empty() && self.grep.is_empty());
         let begin = match (self.offset, &self.timestamp) {
-            (Some(place), _) => place,
-            (None, Some(text)) => Place::at_time("--timestamp", text, now_ms)?,
+            (Some(spec), _) => spec,
+            (None, Some(text)) => OffsetSpec::at_time("--timestamp", text, now_ms)?,
             (None, None) if self.from_beginning || until.is_some() || until_ms.is_some() || is_search => {
-                Place::Earliest
+                OffsetSpec::Earliest
             }
-            (None, None) => Place::Latest,
+            (None, None) => OffsetSpec::Latest,
         };
-        if let (Place::At(first), Some(last), _) | (Place::Time(first), _, Some(last)) =
+        if let (OffsetSpec::At(first), Some(last), _) | (OffsetSpec::Time(first), _, Some(last)) =
             (begin, self.until_offset, until_ms)
             && first > last
         {
@@ -189,7 +188,7 @@ impl ConsumeArgs {
             Level::ReadUncommitted => Isolation::ReadUncommitted,
             Level::ReadCommitted => Isolation::ReadCommitted,
         };
-        Ok(Span { begin, until: until.unwrap_or(Place::Latest), before_ms, isolation })
+        Ok(Span { begin, until: until.unwrap_or(OffsetSpec::Latest), before_ms, isolation })
     }
 }
 
@@ -201,7 +200,7 @@ pub fn run(args: ConsumeArgs) -> Result<(), Failure> {
     let doubts = args.conditions.iter().map(String::as_str).filter_map(filter::doubt);
     say(doubts.map(|doubt| format!("warning: {doubt}")).collect());
     let typing = Typing::new(&format, &filter)?;
-    let is_finite = args.exit_at_end || span.until != Place::Latest || span.before_ms.is_some();
+    let is_finite = args.exit_at_end || span.until != OffsetSpec::Latest || span.before_ms.is_some();
     let job = Job { format, span, filter, typing, is_finite };
     // A node that is cut off would name ends that its partitions have passed.
     if is_finite {
@@ -242,7 +241,7 @@ fn print(mut client: Client, args: &ConsumeArgs, job: Job) -> Result<(), Failure
         Output { out, format, span, search, progress, decoding, typing, left: args.max_messages, failure: None, stop };
     // Workers and members also leave after a failure, so that the others do not wait for their session timeout.
     let (done, left) = if let Some(group) = &args.share_group {
-        crate::group::waits::note_pause(&mut client, group);
+        crate::group::waits::warn_of_pause(&mut client, group);
         let worker = Worker::new(group, partitions, explained);
         let mut worker =
             worker.map_err(|why| Failure::failed(format!("cannot choose a random id for the worker: {why}")))?;

@@ -1,6 +1,6 @@
 //! Where reading a partition begins and ends.
 
-use chronik_admin::offsets::Place;
+use chronik_admin::offsets::OffsetSpec;
 use chronik_client::fetcher::{Fetcher, Position, not_now, unreadable};
 use chronik_client::leaders::{Led, OfPartition};
 use chronik_client::records::Unread;
@@ -15,9 +15,9 @@ const WINDOW_MAX: i64 = 100_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Span {
-    pub begin: Place,
+    pub begin: OffsetSpec,
     /// Reading ends before this offset, or at the current end if that comes first.
-    pub until: Place,
+    pub until: OffsetSpec,
     /// Only records before this time, and not before a time in `begin`, are printed.
     /// Timestamps need not rise, so it does not end the reading.
     pub before_ms: Option<i64>,
@@ -26,7 +26,7 @@ pub(super) struct Span {
 
 impl Span {
     pub fn includes(self, record: &StampedRecord<'_>) -> bool {
-        let first = if let Place::Time(first) = self.begin { first } else { i64::MIN };
+        let first = if let OffsetSpec::Time(first) = self.begin { first } else { i64::MIN };
         self.before_ms.is_none_or(|before| (first..before).contains(&record.timestamp_ms))
     }
 
@@ -36,7 +36,7 @@ impl Span {
         let (found, ends) = (offsets(self.begin.timestamp()), offsets(LATEST));
         let limits = if self.until.timestamp() == LATEST { ends.clone() } else { offsets(self.until.timestamp()) };
         // For a reader of committed records, the records of open transactions are new ones. So it counts from their start.
-        let is_from_end = matches!(self.begin, Place::Latest | Place::BeforeEnd(_));
+        let is_from_end = matches!(self.begin, OffsetSpec::Latest | OffsetSpec::BeforeEnd(_));
         let stable = match self.isolation {
             Isolation::ReadCommitted if is_from_end => client.offsets_of(partitions, LATEST, self.isolation),
             _ => ends.clone(),
@@ -45,8 +45,10 @@ impl Span {
             let (found, stable, end) = (found[at].clone()?, stable[at].clone()?, ends[at].clone()?);
             let limit = self.until.resolve(limits[at].clone()?, end).min(end);
             match self.begin {
-                Place::BeforeEnd(count) => Ok(self.last_records(client, led, found..limit.min(stable), count)?..limit),
-                Place::Latest => Ok(stable.min(found)..limit),
+                OffsetSpec::BeforeEnd(count) => {
+                    Ok(self.last_records(client, led, found..limit.min(stable), count)?..limit)
+                }
+                OffsetSpec::Latest => Ok(stable.min(found)..limit),
                 begin => Ok(begin.resolve(found, end)..limit),
             }
         };

@@ -26,22 +26,22 @@ impl Waiting {
         if self.said.as_ref().is_some_and(|(_, at)| at.elapsed() < SAY_EVERY) {
             return None;
         }
-        let places = places(reader).filter(|now| self.said.as_ref().is_none_or(|(said, _)| said != now))?;
-        let message = format!("waiting behind an open transaction at {places}.\n  {REMEDY}");
-        self.said = Some((places, Instant::now()));
+        let positions = positions(reader).filter(|now| self.said.as_ref().is_none_or(|(said, _)| said != now))?;
+        let message = format!("waiting behind an open transaction at {positions}.\n  {REMEDY}");
+        self.said = Some((positions, Instant::now()));
         Some(message)
     }
 }
 
 /// A message, if a finite reader has ended before open transactions.
 pub(super) fn ended_early(reader: &Reader) -> Option<String> {
-    let places = places(reader)?;
+    let positions = positions(reader)?;
     Some(format!(
-        "warning: reading has ended before an open transaction at {places}. Later records were not read.\n  {REMEDY}"
+        "warning: reading has ended before an open transaction at {positions}. Later records were not read.\n  {REMEDY}"
     ))
 }
 
-fn places(reader: &Reader) -> Option<String> {
+fn positions(reader: &Reader) -> Option<String> {
     let mut blocked = reader.blocked();
     let named =
         Vec::from_iter(blocked.by_ref().take(NAMES_MAX).map(|(led, offset)| format!("offset {offset} of {led}")));

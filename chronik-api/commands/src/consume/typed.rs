@@ -2,12 +2,10 @@
 
 use super::decode::WARNINGS_MAX;
 use super::format::{self, Format};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::filter::{Filter, Types};
 use chronik_admin::java_types::JavaType;
-use chronik_admin::record_json::Readable;
-use chronik_admin::record_json::stored;
+use chronik_admin::record_json::{Readable, stored};
 use chronik_client::leaders::Led;
 use chronik_wire::compression::records::StampedRecord;
 use chronik_wire::schemas::decoder::Part;

@@ -1,8 +1,7 @@
 //! `chronik disk drain`: empties a disk.
 
 use super::{DiskArgs, Left, ask, wait};
-use crate::configs;
-use crate::output;
+use crate::{configs, output};
 use chronik_admin::configs::{Operation, Owner};
 use chronik_admin::failure::Failure;
 use chronik_admin::text::{counted, size};

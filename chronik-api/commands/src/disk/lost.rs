@@ -3,8 +3,7 @@
 use super::{DiskArgs, Left, wait};
 use crate::announce::{DryRun, inventory};
 use crate::output;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::text::counted;
 use chronik_client::To;
 use chronik_core::metadata::controller::forecast::Order;

@@ -6,14 +6,13 @@ mod lost;
 use crate::follow::{self, Waiting};
 use crate::output::Table;
 use crate::{ClientArgs, broker};
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
+use chronik_admin::text;
 use chronik_admin::text::{counted, size};
-use chronik_admin::{failure, text};
 use chronik_client::{Client, To};
-use chronik_wire::operations::DescribeDisks;
-use chronik_wire::operations::ListConnections;
 use chronik_wire::operations::connections::Query;
 use chronik_wire::operations::disks::{Disk, NodeDisks};
+use chronik_wire::operations::{DescribeDisks, ListConnections};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -22,7 +21,7 @@ use std::time::Duration;
 /// The shortest pause between two looks at a node.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// A command stops waiting after this time without progress, if the node names a cause.
-const HINDERED_MAX: Duration = Duration::from_secs(10);
+const BLOCKED_MAX: Duration = Duration::from_secs(10);
 /// The same if it names none, or does not answer.
 const STALLED_MAX: Duration = Duration::from_secs(120);
 
@@ -211,7 +210,7 @@ fn wait(
             failure::note(&line);
         }
         match cause {
-            Some(cause) => check_stall(waiting, HINDERED_MAX, &format!("{line}: {cause}"))?,
+            Some(cause) => check_stall(waiting, BLOCKED_MAX, &format!("{line}: {cause}"))?,
             None => check_stall(waiting, STALLED_MAX, &line)?,
         }
         Ok(None)

@@ -1,8 +1,7 @@
 //! `chronik group export-offsets`: saves the offsets of a group, as the CSV that Kafka's tools read.
 
 use crate::{ClientArgs, acl};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::text::counted;
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, groups};
@@ -40,7 +39,7 @@ fn export(mut client: Client, args: &ExportArgs) -> Result<(), Failure> {
         return Err(Failure::failed(format!("group {group} has no offsets of topic {missing}. {shows}")));
     }
     if args.topic.is_empty() {
-        acl::note_hidden_topics(&mut client);
+        acl::warn_of_hidden_topics(&mut client);
     } else {
         all.retain(|(topic, _), _| args.topic.contains(topic));
     }

@@ -3,27 +3,25 @@
 use chronik_admin::configs::Owner;
 use chronik_admin::group::losses::value;
 use chronik_client::{Client, To};
-use chronik_core::metadata::dead_letters::{DEFAULT_PREFIX, Hindrance, TAKES_LETTERS};
+use chronik_core::metadata::dead_letters::{Blocker, DEFAULT_PREFIX, TAKES_LETTERS};
 use chronik_core::metadata::features::{DEAD_LETTERS_SINCE, SHARE_VERSION};
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::api_versions::ApiVersionsRequest;
 
 /// All that a command can find out without a controller. What the user may not read is not checked.
-pub(super) fn hindrances(client: &mut Client, to: To, topic: &str) -> Vec<Hindrance<'static>> {
+pub(super) fn blockers(client: &mut Client, to: To, topic: &str) -> Vec<Blocker<'static>> {
     let mut found = Vec::new();
     if share_level(client, to).is_some_and(|level| level < DEAD_LETTERS_SINCE) {
-        found.push(Hindrance::FeatureLevel);
+        found.push(Blocker::FeatureLevel);
     }
     if !topic.starts_with(DEFAULT_PREFIX) {
-        found.push(Hindrance::DefaultPrefix);
+        found.push(Blocker::DefaultPrefix);
     }
     match Owner::Topic(topic).describe(client, to, &[TAKES_LETTERS]) {
         Err(why) if why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
-            found.push(Hindrance::MissingUnlessCreated);
+            found.push(Blocker::MissingUnlessCreated);
         }
-        Ok(configs) if value(&configs, TAKES_LETTERS).eq_ignore_ascii_case("false") => {
-            found.push(Hindrance::NotEnabled)
-        }
+        Ok(configs) if value(&configs, TAKES_LETTERS).eq_ignore_ascii_case("false") => found.push(Blocker::NotEnabled),
         _ => {}
     }
     found

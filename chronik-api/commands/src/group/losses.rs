@@ -16,7 +16,7 @@ const BACKOFF_MAX: &str = "chronik.retry.backoff.max.ms";
 const DELIVERIES: &str = "share.delivery.count.limit";
 
 /// Names the part of a lag that was deleted. `committed` has the topic, the partition and the offset, sorted by topic.
-pub(super) fn note_deleted_unread<'a>(client: &mut Client, committed: impl Iterator<Item = (&'a str, i32, i64)>) {
+pub(super) fn warn_of_deleted_unread<'a>(client: &mut Client, committed: impl Iterator<Item = (&'a str, i32, i64)>) {
     let mut deleted = 0;
     for of_topic in Vec::from_iter(committed).chunk_by(|one, other| one.0 == other.0) {
         let Ok(described) = client.describe_topic(of_topic[0].0, false) else { continue };
@@ -42,8 +42,8 @@ pub(crate) fn check_settings(client: &mut Client, to: To, group: &str) {
     if topic.is_empty() {
         return;
     }
-    for hindrance in letters::hindrances(client, to, topic) {
-        note(&format!("chronik: warning: the dead-letter topic {topic} of group {group} {}.", hindrance.text(topic)));
+    for blocker in letters::blockers(client, to, topic) {
+        note(&format!("chronik: warning: the dead-letter topic {topic} of group {group} {}.", blocker.text(topic)));
     }
 }
 

@@ -31,7 +31,7 @@ const OFFSET_HEADINGS: [&str; 7] =
 /// One line of the file, or one element of its JSON.
 struct Entry {
     /// Like "line 3".
-    place: String,
+    origin: String,
     group: Option<String>,
     topic: String,
     partition: i32,
@@ -126,12 +126,12 @@ fn parse(bytes: &[u8], group: &str) -> Result<(ByPartition, OtherGroups), String
     let mut content = if text.trim_start().starts_with('{') { from_json(&text)? } else { from_lines(&text)? };
     let others = content.keep_group(group)?;
     let mut found: BTreeMap<(String, i32), (i64, String)> = BTreeMap::new();
-    for Entry { place, topic, partition, offset, .. } in content.entries {
+    for Entry { origin, topic, partition, offset, .. } in content.entries {
         let Some(offset) = offset else { continue };
-        let (first, first_place) = found.entry((topic.clone(), partition)).or_insert((offset, place.clone()));
+        let (first, first_origin) = found.entry((topic.clone(), partition)).or_insert((offset, origin.clone()));
         if *first != offset {
             return Err(format!(
-                "partition {partition} of {topic} has offset {first} in {first_place}, and {offset} in {place}. Remove one"
+                "partition {partition} of {topic} has offset {first} in {first_origin}, and {offset} in {origin}. Remove one"
             ));
         }
     }
@@ -172,16 +172,16 @@ fn from_json(text: &str) -> Result<Content, String> {
         json["partitions"].as_array().ok_or_else(|| format!("its JSON has no list \"partitions\", {like}"))?;
     let mut entries = Vec::new();
     for (number, element) in (1..).zip(elements) {
-        let place = format!("element {number}");
+        let origin = format!("element {number}");
         let offset = ["committed", "start", "offset"].into_iter().find_map(|name| element.get(name));
         let (Some(topic), Some(partition), Some(offset)) =
             (element["topic"].as_str(), element.get("partition"), offset)
         else {
-            return Err(format!("{place} needs the fields \"topic\", \"partition\" and \"committed\", {like}"));
+            return Err(format!("{origin} needs the fields \"topic\", \"partition\" and \"committed\", {like}"));
         };
         let digits = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
         let offset = if offset.is_null() { "-".to_owned() } else { digits(offset) };
-        entries.push(Entry::new(place, None, topic, &digits(partition), &offset)?);
+        entries.push(Entry::new(origin, None, topic, &digits(partition), &offset)?);
     }
     Ok(Content { entries, groups: json["group"].as_str().map(str::to_owned).into_iter().collect() })
 }
@@ -208,10 +208,10 @@ fn from_lines(text: &str) -> Result<Content, String> {
     let mut content = Content::default();
     let mut lines = lines.into_iter().peekable();
     while let Some((number, line, mut fields)) = lines.next() {
-        let place = format!("line {number}");
+        let origin = format!("line {number}");
         let separator = separator(line);
         if let Some(named) = Columns::of_header(&fields) {
-            columns = Some(named.map_err(|why| format!("{place} {why}"))?);
+            columns = Some(named.map_err(|why| format!("{origin} {why}"))?);
             header = Some(Line::new(line)).filter(|header| separator.is_none() && header.count() == fields.len());
             is_title = false;
             continue;
@@ -254,7 +254,7 @@ fn from_lines(text: &str) -> Result<Content, String> {
                 Some(columns) => format!("the {} fields of the lines before it", columns.count),
                 None => "a topic, a partition and an offset, like orders,0,1200".to_owned(),
             };
-            return Err(format!("{place} is \"{}\", but needs {wanted}", excerpt(line)));
+            return Err(format!("{origin} is \"{}\", but needs {wanted}", excerpt(line)));
         };
         // Kafka's tools print such a row for a member without partitions.
         if [topic, partition, offset] == ["-"; 3] {
@@ -262,7 +262,7 @@ fn from_lines(text: &str) -> Result<Content, String> {
         }
         // rpk prints -1 for a partition without a commit. Elsewhere, -1 may mean the end of the log.
         let offset = if offset == "-1" && of_line.is_some_and(|it| it.has_commits) { "-" } else { offset };
-        match Entry::new(place, group.or_else(|| group_of_title.map(str::to_owned)), topic, partition, offset) {
+        match Entry::new(origin, group.or_else(|| group_of_title.map(str::to_owned)), topic, partition, offset) {
             Ok(entry) => content.entries.push(entry),
             Err(_) if is_title => continue,
             Err(why) => return Err(why),
@@ -375,13 +375,13 @@ impl Columns {
 }
 
 impl Entry {
-    fn new(place: String, group: Option<String>, topic: &str, partition: &str, offset: &str) -> Result<Self, String> {
+    fn new(origin: String, group: Option<String>, topic: &str, partition: &str, offset: &str) -> Result<Self, String> {
         let is_name = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if topic.is_empty() || !topic.chars().all(is_name) {
-            return Err(format!("{place} has \"{}\", which is no name of a topic", excerpt(topic)));
+            return Err(format!("{origin} has \"{}\", which is no name of a topic", excerpt(topic)));
         }
         let not_a_number = |what: &str, text: &str| {
-            format!("{place} has the {what} \"{}\". Write a whole number from 0, with digits only", excerpt(text))
+            format!("{origin} has the {what} \"{}\". Write a whole number from 0, with digits only", excerpt(text))
         };
         let Ok(partition @ 0..) = partition.parse::<i32>() else { return Err(not_a_number("partition", partition)) };
         let offset = match offset.parse::<i64>() {
@@ -390,7 +390,7 @@ impl Entry {
             _ if offset == "-" => None,
             _ => return Err(not_a_number("offset", offset)),
         };
-        Ok(Self { place, group, topic: topic.to_owned(), partition, offset })
+        Ok(Self { origin, group, topic: topic.to_owned(), partition, offset })
     }
 }
 

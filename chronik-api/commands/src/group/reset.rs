@@ -19,7 +19,7 @@ use clap::Args;
 use serde_json::json;
 use std::path::PathBuf;
 
-use chronik_admin::offsets::Place;
+use chronik_admin::offsets::OffsetSpec;
 
 #[derive(Args, Debug)]
 pub struct ResetArgs {
@@ -77,12 +77,12 @@ struct Target {
 impl Target {
     fn position(&self) -> Result<Position, Failure> {
         Ok(match self {
-            Self { to_start: true, .. } => Position::At(Place::Earliest),
-            Self { to_offset: Some(offset), .. } => Position::At(Place::At(*offset)),
-            Self { to_time: Some(text), .. } => Position::At(Place::at_time("--to-time", text, values::now_ms())?),
+            Self { to_start: true, .. } => Position::At(OffsetSpec::Earliest),
+            Self { to_offset: Some(offset), .. } => Position::At(OffsetSpec::At(*offset)),
+            Self { to_time: Some(text), .. } => Position::At(OffsetSpec::at_time("--to-time", text, values::now_ms())?),
             Self { back: Some(back), .. } => Position::Shifted(-back),
             Self { forward: Some(forward), .. } => Position::Shifted(*forward),
-            _ => Position::At(Place::Latest),
+            _ => Position::At(OffsetSpec::Latest),
         })
     }
 }
@@ -122,7 +122,7 @@ pub(super) fn run(args: &ResetArgs) -> Result<(), Failure> {
     };
     check_rights(&mut client, &resets, args.dry_run)?;
     if args.topic.is_empty() && args.to.to_file.is_none() {
-        acl::note_hidden_topics(&mut client);
+        acl::warn_of_hidden_topics(&mut client);
     }
     let what = format!("set the offsets of group {} in {}", args.name, counted(resets.len(), "partition"));
     args.dry_run.announce(&mut client, &what)?;
@@ -214,7 +214,7 @@ fn plan_given(client: &mut Client, args: &ResetArgs, offsets: Offsets, given: &G
             let lacking = counted(lacking, "partition");
             note(&format!("chronik: warning: {source} has no offset for {lacking} of {name}. Nothing changes there."));
         }
-        for (partition, found) in Place::Latest.find(client, &topic)? {
+        for (partition, found) in OffsetSpec::Latest.find(client, &topic)? {
             let key = (name.clone(), partition);
             let Some(&wanted) = given.offsets.get(&key) else { continue };
             let before = present.get(&key).map(|progress| progress.offset);

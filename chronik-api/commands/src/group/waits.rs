@@ -2,14 +2,14 @@
 
 use crate::ClientArgs;
 use crate::output::{self, Table};
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::hints::explained;
-use chronik_admin::{failure, text};
+use chronik_admin::text;
 use chronik_client::{Client, ClientError, Retries, To, groups};
 use chronik_config::Millis;
 use chronik_proto_kafka::ErrorCode;
 use chronik_wire::operations::reports::{GroupWaits, PartitionWaits};
-use chronik_wire::operations::{DescribeWaits, PauseGroup, Place};
+use chronik_wire::operations::{DescribeWaits, PauseGroup, Route};
 use serde_json::json;
 
 fn ask(client: &mut Client, to: To, group: &str) -> Result<GroupWaits, ClientError> {
@@ -23,7 +23,7 @@ fn is_unsupported(why: &ClientError) -> bool {
 /// Returns when all active nodes know of the change, and names the others.
 pub(super) fn set_paused(name: &str, pauses: bool, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let is_paused = match client.retry_at(Place::Controller, |client, to| ask(client, to, name)) {
+    let is_paused = match client.retry_at(Route::Controller, |client, to| ask(client, to, name)) {
         Err(why) if is_unsupported(&why) => {
             return Err(Failure::failed("this cluster cannot pause groups: that needs chronik 0.3.0 on all nodes"));
         }
@@ -36,7 +36,7 @@ pub(super) fn set_paused(name: &str, pauses: bool, args: &ClientArgs) -> Result<
     }
     let (doing, done) = if pauses { ("pausing", "paused") } else { ("resuming", "resumed") };
     let (request, doing) = (PauseGroup { group: name.to_owned(), pauses }, format!("{doing} group {name}"));
-    client.retry_at(Place::Controller, |client, to| client.operate_at(to, &request, &doing))?;
+    client.retry_at(Route::Controller, |client, to| client.operate_at(to, &request, &doing))?;
     let mut retries = Retries::within(client.timeout());
     let (confirmed, is_complete) = loop {
         client.retry_anywhere(|client| client.metadata(Some(&[]), false))?;
@@ -70,7 +70,7 @@ fn unconfirmed(nodes: impl Iterator<Item = i32>, confirmed: &[To]) -> Option<Str
 }
 
 /// Tells a worker why it will get nothing.
-pub(crate) fn note_pause(client: &mut Client, group: &str) {
+pub(crate) fn warn_of_pause(client: &mut Client, group: &str) {
     if ask(client, To::Any, group).is_ok_and(|it| it.paused) {
         failure::note(&format!("chronik: share group {group} is paused until `chronik group resume {group}`"));
     }

@@ -10,8 +10,7 @@ use super::source::{Link, Sides, at_source};
 use super::topics::{self, Chosen};
 use super::{quotas, security};
 use crate::ClientArgs;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_core::partition::mirrored::State;
 use clap::{Args, ValueEnum};
 use std::collections::{BTreeMap, BTreeSet};
@@ -128,10 +127,10 @@ impl Extras {
             Ok(mut chosen) => {
                 self.copy_topics(sides, &mut chosen, &mut lines);
                 let groups = self.copy_groups(sides, &chosen, &mut lines);
-                self.note("groups", groups, &mut lines);
+                self.record_outcome("groups", groups, &mut lines);
                 rest = self.copy_rest(sides, &chosen);
             }
-            Err(why) => _ = self.note("topics and groups", Err(why), &mut lines),
+            Err(why) => _ = self.record_outcome("topics and groups", Err(why), &mut lines),
         }
         let mut new = Vec::new();
         for (said, lines) in self.said.iter_mut().zip([Some(lines), rest]) {
@@ -153,7 +152,7 @@ impl Extras {
     }
 
     /// Adds a line for a failure. Returns whether another attempt may succeed soon.
-    fn note(&mut self, what: &str, result: Result<(), Failure>, lines: &mut Vec<String>) -> bool {
+    fn record_outcome(&mut self, what: &str, result: Result<(), Failure>, lines: &mut Vec<String>) -> bool {
         let Err(why) = result else { return false };
         let line = format!("cannot copy {what}: {}", why.text());
         self.failure.get_or_insert_with(|| line.clone());
@@ -173,9 +172,9 @@ impl Extras {
             };
         }
         let created = chosen.create(&mut sides.target, self.args.replicas, lines);
-        self.note("new topics", created, lines);
+        self.record_outcome("new topics", created, lines);
         let resumed = chosen.resume_returned(&mut sides.target, lines);
-        self.note("stopped topics", resumed, lines);
+        self.record_outcome("stopped topics", resumed, lines);
         let left_out = Vec::from_iter(chosen.refused.values().cloned().chain(chosen.detached(&self.args.choice)));
         self.failure = self.failure.take().or_else(|| left_out.first().cloned());
         lines.extend(left_out);
@@ -183,7 +182,7 @@ impl Extras {
         let waiting = |pattern| format!("the source has no topic {pattern} yet that this user may describe");
         lines.extend(self.args.choice.unmatched(&names).filter(|it| super::choice::has_wildcard(it)).map(waiting));
         let followed = topics::follow(sides, &chosen.at_source, &chosen.following(), false, lines);
-        self.note("partitions and configurations", followed.and_then(Failure::all), lines);
+        self.record_outcome("partitions and configurations", followed.and_then(Failure::all), lines);
     }
 
     fn copy_groups(&mut self, sides: &mut Sides, chosen: &Chosen, lines: &mut Vec<String>) -> Result<(), Failure> {
@@ -250,14 +249,16 @@ impl Extras {
             lines.extend(security::warn_of_acls(sides, &chosen.mirrored));
         } else {
             let copied = security::copy_acls(sides, chosen, (&is_chosen, self.args.adopt), &mut lines);
-            must_retry |= self.note("ACLs (--skip acls leaves them out)", copied.map(|it| slept += it), &mut lines);
+            must_retry |=
+                self.record_outcome("ACLs (--skip acls leaves them out)", copied.map(|it| slept += it), &mut lines);
         }
         if self.copies(Part::Quotas) && adds {
             let copied = quotas::copy(sides, self.args.adopt, &mut lines);
-            must_retry |= self.note("quotas (--skip quotas leaves them out)", copied.map(|it| slept += it), &mut lines);
+            must_retry |=
+                self.record_outcome("quotas (--skip quotas leaves them out)", copied.map(|it| slept += it), &mut lines);
         }
         let copied = self.schemas.copy(sides, &mut lines);
-        must_retry |= self.note("schemas", copied, &mut lines);
+        must_retry |= self.record_outcome("schemas", copied, &mut lines);
         let worked = began.elapsed().saturating_sub(slept);
         let pause = if must_retry { Duration::ZERO } else { (worked * PAUSE_FACTOR).min(PAUSE_MAX) };
         self.rest_at = (follows || must_retry).then(|| began + pause);

@@ -93,7 +93,7 @@ pub fn run(command: MirrorCommand) -> Result<(), Failure> {
 }
 
 /// Says how to remove the locks that these topics have left at their sources.
-pub(crate) fn note_remaining_locks(topics: &[Mirrored]) {
+pub(crate) fn warn_of_remaining_locks(topics: &[Mirrored]) {
     remaining_locks(topics).iter().for_each(|line| chronik_admin::failure::note(line));
 }
 

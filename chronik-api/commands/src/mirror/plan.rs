@@ -2,8 +2,7 @@
 
 use super::lock::Change;
 use crate::announce::DryRun;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_client::Client;
 use chronik_core::metadata::mirror::SourceChange;
 use chronik_wire::printable;

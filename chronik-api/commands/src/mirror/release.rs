@@ -6,10 +6,10 @@ use super::{choice, ends, groups, lock, states};
 use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::output::{self, Table, about};
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
+use chronik_admin::mirror_locks;
 use chronik_admin::text::{date, or_dash};
 use chronik_admin::values;
-use chronik_admin::{failure, mirror_locks};
 use chronik_client::{Client, ClientError, Retries};
 use chronik_core::ids::{Offset, TopicId};
 use chronik_core::metadata::mirror::Mirrored;
@@ -119,7 +119,7 @@ pub fn finish(args: &ReleaseArgs) -> Result<(), Failure> {
     let json = json!({ "topics": topics.iter().map(states::to_json).collect::<Value>(), "plan": plan.to_json() });
     if !args.dry_run.is_on {
         wait_for_leaders(&mut target, &topics);
-        groups::renew_marks(&mut target, &ends::names(&topics));
+        groups::renew_offset_tags(&mut target, &ends::names(&topics));
     }
     args.dry_run.print(&args.client, json)?;
     if args.client.json || args.dry_run.is_on { Ok(()) } else { output::line(&line) }
@@ -211,7 +211,7 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
     if switching::fail_over(&topics, &Watermarks::new()) == FailOver::Done {
         failure::note("Nothing is changed, because the topics accept writes already.");
         if !args.dry_run.is_on {
-            groups::renew_marks(&mut target, &ends::names(&topics));
+            groups::renew_offset_tags(&mut target, &ends::names(&topics));
         }
         return report(args, &topics, &Watermarks::new(), &Plan::default());
     }
@@ -234,8 +234,8 @@ pub fn failover(args: &ReleaseArgs) -> Result<(), Failure> {
     let (topics, warnings) = (open(&mut target, topics.clone())?, compare(&mut target));
     warnings.iter().for_each(|line| failure::note(line));
     plan.warn_of(warnings);
-    groups::renew_marks(&mut target, &ends::names(&topics));
-    schemas.note_imports(&mut target);
+    groups::renew_offset_tags(&mut target, &ends::names(&topics));
+    schemas.warn_of_imports(&mut target);
     report(args, &topics, &Watermarks::new(), &plan)
 }
 

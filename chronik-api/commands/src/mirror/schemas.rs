@@ -10,8 +10,7 @@ use crate::schema::address::{AddressArgs, FROM_REGISTRY};
 use crate::schema::copy::{self, Compared};
 use crate::schema::ids::{self, GAP, Highest};
 use crate::schema::registry::Registry;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::schema::named::NamedSchemas;
 use chronik_client::Client;
 use chronik_wire::schemas::{Answer, Error, Request, Source, code};
@@ -169,7 +168,7 @@ impl Failover {
     }
 
     /// Names the subjects that a killed copier may have left in the mode IMPORT, as far as the registry answers.
-    pub fn note_imports(&self, target: &mut impl Source) {
+    pub fn warn_of_imports(&self, target: &mut impl Source) {
         if self.0.is_empty() {
             return;
         }

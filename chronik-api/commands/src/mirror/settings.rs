@@ -5,8 +5,7 @@
 
 use super::source::{api_versions, at_source};
 use crate::configs;
-use chronik_admin::configs::Described;
-use chronik_admin::configs::{DEFAULT, OF_GROUP, OF_TOPIC, Operation, Owner};
+use chronik_admin::configs::{DEFAULT, Described, OF_GROUP, OF_TOPIC, Operation, Owner};
 use chronik_admin::failure::Failure;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_core::metadata::broker_config;

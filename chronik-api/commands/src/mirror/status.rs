@@ -6,9 +6,9 @@ use super::comparison::{Comparison, Verdict};
 use super::source::{Sides, SourceArgs};
 use crate::ClientArgs;
 use crate::output::{self, Table};
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
+use chronik_admin::text;
 use chronik_admin::text::or_dash;
-use chronik_admin::{failure, text};
 use chronik_core::metadata::mirror::{Mirrored, time_between};
 use chronik_core::partition::mirrored::State;
 use chronik_core::problems::{self, MirrorFacts};
@@ -34,14 +34,14 @@ pub struct StatusArgs {
 
 /// What a partition keeps for a return, whatever its retention is.
 #[derive(Clone, Copy, Debug)]
-struct Kept {
+struct Retained {
     offsets: u64,
     /// On the leader's disk, estimated from the mean size of an offset. `None` without the right to describe the cluster.
     bytes: Option<u64>,
 }
 
 /// By topic and partition. A partition is missing if its leader does not answer.
-type KeptByPartition = BTreeMap<(String, i32), Kept>;
+type RetainedByPartition = BTreeMap<(String, i32), Retained>;
 
 pub fn run(args: &StatusArgs) -> Result<(), Failure> {
     let mut client = args.client.connect()?;
@@ -51,13 +51,13 @@ pub fn run(args: &StatusArgs) -> Result<(), Failure> {
         false => Comparison::without_source(&mut client, &topics),
     };
     let differences = comparison.findings(|_| Verdict::Warn).warnings;
-    let (kept, now) = (kept(&comparison, &topics), chronik_wire::now());
+    let (retained, now) = (retained(&comparison, &topics), chronik_wire::now());
     let facts = topics.iter().map(|it| MirrorFacts { name: &it.name, mirror: &it.mirror, seen: it.seen.as_ref() });
     let facts: Vec<_> = facts.collect();
     let (shown, problems) = (facts.iter().map(|it| MirrorStatus::of(it, now)), problems::of_mirrors(&facts, now));
     let shown: Vec<(&Mirrored, MirrorStatus)> = topics.iter().zip(shown).collect();
     if args.client.json {
-        let topics = Vec::from_iter(shown.iter().map(|(topic, status)| to_json(topic, status, &kept)));
+        let topics = Vec::from_iter(shown.iter().map(|(topic, status)| to_json(topic, status, &retained)));
         let problem = |it: &problems::Problem| json!({ "problem": it.kind.name(), "urgent": it.urgent, "what": it.what, "todo": it.todo });
         return output::json(
             json!({ "topics": topics, "differences": differences, "problems": Vec::from_iter(problems.iter().map(problem)) }),
@@ -66,7 +66,7 @@ pub fn run(args: &StatusArgs) -> Result<(), Failure> {
     if topics.is_empty() {
         return output::line("No topic is mirrored. `chronik mirror run --from HOST:PORT` begins to copy a cluster.");
     }
-    if args.partitions { partitions_table(&topics, &kept) } else { topics_table(&shown, &kept, now) }.show()?;
+    if args.partitions { partitions_table(&topics, &retained) } else { topics_table(&shown, &retained, now) }.show()?;
     let notes = shown.iter().flat_map(|(topic, status)| notes(topic, status, &differences));
     // A problem has the reason of its first topic.
     let notes =
@@ -83,48 +83,52 @@ pub fn run(args: &StatusArgs) -> Result<(), Failure> {
 }
 
 /// The sum over the partitions of a topic; `None` unless all are known.
-fn kept_of(topic: &Mirrored, kept: &KeptByPartition) -> Option<Kept> {
-    let mut partitions = (0..).zip(&topic.mirror.partitions).map(|(number, _)| kept.get(&(topic.name.clone(), number)));
-    partitions.try_fold(Kept { offsets: 0, bytes: Some(0) }, |sum, it| {
-        Some(Kept { offsets: sum.offsets + it?.offsets, bytes: sum.bytes.zip(it?.bytes).map(|(sum, more)| sum + more) })
+fn retained_of(topic: &Mirrored, retained: &RetainedByPartition) -> Option<Retained> {
+    let mut partitions =
+        (0..).zip(&topic.mirror.partitions).map(|(number, _)| retained.get(&(topic.name.clone(), number)));
+    partitions.try_fold(Retained { offsets: 0, bytes: Some(0) }, |sum, it| {
+        Some(Retained {
+            offsets: sum.offsets + it?.offsets,
+            bytes: sum.bytes.zip(it?.bytes).map(|(sum, more)| sum + more),
+        })
     })
 }
 
-fn kept_text(kept: Option<Kept>) -> String {
-    or_dash(kept.map(|Kept { offsets, bytes }| match bytes.filter(|_| offsets > 0) {
+fn retained_text(retained: Option<Retained>) -> String {
+    or_dash(retained.map(|Retained { offsets, bytes }| match bytes.filter(|_| offsets > 0) {
         Some(bytes) => format!("{offsets} offsets, about {}", text::size(bytes)),
         None => format!("{offsets} offsets"),
     }))
 }
 
-fn topics_table(shown: &[(&Mirrored, MirrorStatus)], kept: &KeptByPartition, now: Timestamp) -> Table {
+fn topics_table(shown: &[(&Mirrored, MirrorStatus)], retained: &RetainedByPartition, now: Timestamp) -> Table {
     let mut table = Table::new(&["TOPIC", "STATE", "#PARTITIONS", "#LAG", "#REPORTED", "KEPT FOR A RETURN", "SOURCE"]);
     for (topic, it) in shown {
         let age = it.reported_ms.map(|at| format!("{} s ago", time_between(Timestamp(at), now).as_secs()));
-        let (partitions, kept) = (topic.mirror.partitions.len(), kept_text(kept_of(topic, kept)));
-        table.row([&it.topic, &it.state, &partitions, &or_dash(it.lag), &or_dash(age), &kept, &it.source]);
+        let (partitions, retained) = (topic.mirror.partitions.len(), retained_text(retained_of(topic, retained)));
+        table.row([&it.topic, &it.state, &partitions, &or_dash(it.lag), &or_dash(age), &retained, &it.source]);
     }
     table
 }
 
-fn partitions(topic: &Mirrored, kept: &KeptByPartition) -> Vec<Value> {
-    let partitions = (0..).zip(&topic.mirror.partitions).enumerate().map(|(place, (number, partition))| {
-        let ends = topic.seen.as_ref().and_then(|seen| seen.ends.get(place));
+fn partitions(topic: &Mirrored, retained: &RetainedByPartition) -> Vec<Value> {
+    let partitions = (0..).zip(&topic.mirror.partitions).enumerate().map(|(index, (number, partition))| {
+        let ends = topic.seen.as_ref().and_then(|seen| seen.ends.get(index));
         json!({
             "partition": number,
             "source_end": ends.map(|ends| ends.source.0),
             "copied_end": ends.map(|ends| ends.copied.0),
             "switch_offset": partition.switch_offset.map(|offset| offset.0),
-            "kept_offsets": kept.get(&(topic.name.clone(), number)).map(|kept| kept.offsets),
+            "kept_offsets": retained.get(&(topic.name.clone(), number)).map(|retained| retained.offsets),
         })
     });
     partitions.collect()
 }
 
-fn partitions_table(topics: &[Mirrored], kept: &KeptByPartition) -> Table {
+fn partitions_table(topics: &[Mirrored], retained: &RetainedByPartition) -> Table {
     let mut rows = Vec::new();
     for topic in topics {
-        for mut row in partitions(topic, kept) {
+        for mut row in partitions(topic, retained) {
             (row["topic"], row["state"]) = (topic.name.as_str().into(), topic.mirror.state.name().into());
             rows.push(row);
         }
@@ -141,11 +145,11 @@ fn partitions_table(topics: &[Mirrored], kept: &KeptByPartition) -> Table {
     Table::of(&rows, &columns)
 }
 
-fn to_json(topic: &Mirrored, status: &MirrorStatus, kept: &KeptByPartition) -> Value {
-    let (mut shown, sum) = (json!(status), kept_of(topic, kept));
-    shown["kept_offsets"] = json!(sum.map(|kept| kept.offsets));
-    shown["kept_bytes"] = json!(sum.and_then(|kept| kept.bytes));
-    shown["partitions"] = partitions(topic, kept).into();
+fn to_json(topic: &Mirrored, status: &MirrorStatus, retained: &RetainedByPartition) -> Value {
+    let (mut shown, sum) = (json!(status), retained_of(topic, retained));
+    shown["kept_offsets"] = json!(sum.map(|retained| retained.offsets));
+    shown["kept_bytes"] = json!(sum.and_then(|retained| retained.bytes));
+    shown["partitions"] = partitions(topic, retained).into();
     shown
 }
 
@@ -177,8 +181,8 @@ fn notes(topic: &Mirrored, status: &MirrorStatus, differences: &[String]) -> imp
     [status.reason.clone(), failing, next].into_iter().flatten().map(move |note| format!("{name}: {note}"))
 }
 
-fn kept(comparison: &Comparison<'_>, topics: &[Mirrored]) -> KeptByPartition {
-    let mut kept = KeptByPartition::new();
+fn retained(comparison: &Comparison<'_>, topics: &[Mirrored]) -> RetainedByPartition {
+    let mut retained = RetainedByPartition::new();
     for Mirrored { name, mirror, .. } in topics.iter().filter(|it| it.mirror.state.keeps_way_back()) {
         let Some(here) = comparison.here.topics.get(name) else { continue };
         for (partition, log) in &here.side.logs {
@@ -186,8 +190,8 @@ fn kept(comparison: &Comparison<'_>, topics: &[Mirrored]) -> KeptByPartition {
             let offsets = (log.end - switch.0).max(0);
             let share = (offsets as f64 / (log.end - log.start).max(1) as f64).min(1.0);
             let bytes = here.bytes.get(partition).map(|size| (*size as f64 * share) as u64);
-            kept.insert((name.clone(), *partition), Kept { offsets: offsets as u64, bytes });
+            retained.insert((name.clone(), *partition), Retained { offsets: offsets as u64, bytes });
         }
     }
-    kept
+    retained
 }

@@ -44,7 +44,7 @@ pub struct Left {
     /// The number of nodes that send, or that receive, whichever is lower.
     pub lanes: usize,
     /// The bytes that the receiving nodes can take together, up to their limit. `None` if that is not known.
-    pub room: Option<u64>,
+    pub usable_space: Option<u64>,
 }
 
 /// What the nodes report of their disks.
@@ -53,7 +53,7 @@ struct Disks {
     /// The bytes of each replica, by topic, partition and node.
     sizes: BTreeMap<(Str, i32, i32), u64>,
     /// The bytes up to the limit, for each node that has a device.
-    rooms: BTreeMap<i32, u64>,
+    usable_spaces: BTreeMap<i32, u64>,
 }
 
 impl Left {
@@ -111,7 +111,7 @@ impl Look {
         copies: impl Fn(&PartitionState) -> usize,
     ) -> (Left, BTreeMap<Str, Left>) {
         let lacking: Vec<&PartitionState> = self.partitions.iter().filter(|partition| copies(partition) > 0).collect();
-        let Disks { sizes, rooms } = self.disks(client, &lacking);
+        let Disks { sizes, usable_spaces } = self.disks(client, &lacking);
         let (mut total, mut topics) = (Left::default(), BTreeMap::<Str, Left>::new());
         let (mut senders, mut complete) = (BTreeSet::new(), BTreeMap::<i32, usize>::new());
         for partition in &lacking {
@@ -133,8 +133,9 @@ impl Look {
         let receives = |node: &&i32| complete.get(node).copied().unwrap_or(0) < lacking.len();
         let receivers: Vec<&i32> = self.running.difference(&self.moves.drained).filter(receives).collect();
         total.lanes = senders.len().min(receivers.len());
-        let room = receivers.iter().try_fold(0u64, |sum, node| Some(sum.saturating_add(*rooms.get(node)?)));
-        total.room = room.filter(|_| !receivers.is_empty());
+        let usable_space =
+            receivers.iter().try_fold(0u64, |sum, node| Some(sum.saturating_add(*usable_spaces.get(node)?)));
+        total.usable_space = usable_space.filter(|_| !receivers.is_empty());
         (total, topics)
     }
 
@@ -152,8 +153,11 @@ impl Look {
             let topics = topics.into_iter().map(|(topic, partitions)| DescribableLogDirTopic { topic, partitions });
             let request = DescribeLogDirsRequest { topics: Some(topics.collect()) };
             let Ok(answer) = client.ask(To::Node(node), &request) else { continue };
-            let rooms = answer.results.iter().filter_map(|directory| room(directory, self.moves.disk_percent));
-            disks.rooms.extend(rooms.reduce(u64::saturating_add).map(|room| (node, room)));
+            let usable_spaces =
+                answer.results.iter().filter_map(|directory| usable_space(directory, self.moves.disk_percent));
+            disks
+                .usable_spaces
+                .extend(usable_spaces.reduce(u64::saturating_add).map(|usable_space| (node, usable_space)));
             for topic in answer.results.into_iter().flat_map(|directory| directory.topics) {
                 for log in topic.partitions.iter().filter(|log| !log.is_future_key) {
                     let bytes = u64::try_from(log.partition_size).unwrap_or(0);
@@ -165,7 +169,7 @@ impl Look {
     }
 }
 
-fn room(directory: &DescribeLogDirsResult, percent: u64) -> Option<u64> {
+fn usable_space(directory: &DescribeLogDirsResult, percent: u64) -> Option<u64> {
     let (total, free) = (u64::try_from(directory.total_bytes).ok()?, u64::try_from(directory.usable_bytes).ok()?);
     Some(free.saturating_sub(total / 100 * 100u64.saturating_sub(percent)))
 }

@@ -8,8 +8,7 @@ pub use look::{Left, Look, PartitionState};
 use super::ClientArgs;
 use super::output::about;
 use crate::follow;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::text::size;
 use chronik_client::Client;
 use chronik_wire::printable;
@@ -20,7 +19,7 @@ use std::time::Duration;
 /// The shortest pause between two looks at the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The command stops waiting after this time without progress, if the cluster names a cause.
-const HINDERED_MAX: Duration = Duration::from_secs(10);
+const BLOCKED_MAX: Duration = Duration::from_secs(10);
 /// The same if it names none.
 const STALLED_MAX: Duration = Duration::from_secs(120);
 /// From then on, the estimate uses the measured speed.
@@ -56,8 +55,8 @@ pub struct Progress {
 
 /// Warns if the copies of a plan do not fit. It is no error: the copies wait at the limit, and retention may free
 /// space.
-pub fn warn_of_room(left: Left, look: &Look) {
-    let Some(room) = left.room.filter(|room| *room < left.bytes) else { return };
+pub fn warn_of_low_space(left: Left, look: &Look) {
+    let Some(usable_space) = left.usable_space.filter(|usable_space| *usable_space < left.bytes) else { return };
     let effect = match look.moves.disk_percent {
         ..100 => "Copies wait at that limit, unless they are very small.",
         _ => "A full disk refuses writes.",
@@ -66,7 +65,7 @@ pub fn warn_of_room(left: Left, look: &Look) {
         "Warning: the copies need {}, but the receiving nodes have only {} until their disks are {} % full. {effect} \
          Add a node or free up space; --cancel stops the copies.",
         size(left.bytes),
-        size(room),
+        size(usable_space),
         look.moves.disk_percent
     ));
 }
@@ -75,7 +74,7 @@ pub fn warn_of_room(left: Left, look: &Look) {
 pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Progress) -> Result<Look, Failure> {
     const CONTINUES: &str = "The cluster keeps trying. Run the command again to watch it, or with --cancel to stop it.";
     let (mut first, mut least) = (None::<Left>, (usize::MAX, u64::MAX));
-    let (mut printed_hindrances, mut hindered_since) = (String::new(), None);
+    let (mut printed_blockers, mut blocked_since) = (String::new(), None);
     follow::follow(LOOK_EVERY, |waiting| {
         let look = Look::take(client).map_err(|why| Failure::failed(format!("{}\n  {CONTINUES}", why.text())))?;
         let Progress { left, is_done, is_withdrawn, note } = progress(client, &look);
@@ -88,25 +87,25 @@ pub fn follow(client: &mut Client, progress: impl Fn(&mut Client, &Look) -> Prog
         // Producers add bytes, so each finished replica begins a new comparison.
         least = if left.replicas < least.0 { (left.replicas, left.bytes) } else { (least.0, least.1.min(left.bytes)) };
         let (first, rate) = (*first.get_or_insert(left), look.moves.rate);
-        let hindrances: String = look.moves.hindrances.iter().map(|why| format!("\n  {}", printable(why))).collect();
+        let blockers: String = look.moves.hindrances.iter().map(|why| format!("\n  {}", printable(why))).collect();
         if waiting.is_time_to_print() {
-            let time = match hindrances.is_empty() && left.replicas > 0 {
+            let time = match blockers.is_empty() && left.replicas > 0 {
                 true => format!(", {}", about(estimate(first.time(rate), left.time(rate), waiting.elapsed()))),
                 false => String::new(),
             };
             let (replicas, total, bytes) = (left.replicas, first.replicas.max(left.replicas), size(left.bytes));
             failure::note(&format!("{replicas} of {total} replicas left, {bytes}{time}{note}"));
-            if hindrances != printed_hindrances && !hindrances.is_empty() {
-                failure::note(&format!("Waiting:{hindrances}"));
+            if blockers != printed_blockers && !blockers.is_empty() {
+                failure::note(&format!("Waiting:{blockers}"));
             }
-            printed_hindrances.clone_from(&hindrances);
+            printed_blockers.clone_from(&blockers);
         }
-        let is_hindered = is_withdrawn || !hindrances.is_empty();
-        hindered_since = is_hindered.then(|| hindered_since.unwrap_or(waiting.elapsed()));
-        if hindered_since.is_some_and(|since| waiting.stalled().min(waiting.elapsed() - since) >= HINDERED_MAX) {
+        let is_blocked = is_withdrawn || !blockers.is_empty();
+        blocked_since = is_blocked.then(|| blocked_since.unwrap_or(waiting.elapsed()));
+        if blocked_since.is_some_and(|since| waiting.stalled().min(waiting.elapsed() - since) >= BLOCKED_MAX) {
             return Err(Failure::failed(match is_withdrawn {
                 true => "the request was taken back. Run the command again to continue".to_owned(),
-                false => format!("this cannot finish now:{hindrances}\n  {CONTINUES}"),
+                false => format!("this cannot finish now:{blockers}\n  {CONTINUES}"),
             }));
         }
         if waiting.stalled() >= STALLED_MAX {

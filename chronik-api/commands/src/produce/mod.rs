@@ -17,10 +17,8 @@ pub mod letters;
 mod source;
 mod stop;
 
-use super::output;
-use super::{ClientArgs, unescaped};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use super::{ClientArgs, output, unescaped};
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::hints::explained;
 use chronik_admin::produce::encode::Encoder;
 use chronik_admin::produce::json;
@@ -248,7 +246,7 @@ struct Lines<'a> {
 
 impl Lines<'_> {
     fn whole(&mut self, value: &[u8]) -> Result<(), Failure> {
-        let value = if self.encoders[1].is_some() { chronik_core::text::without_mark(value) } else { value };
+        let value = if self.encoders[1].is_some() { chronik_core::text::without_bom(value) } else { value };
         self.record(1, value)?;
         self.flush()
     }
@@ -289,7 +287,7 @@ impl Lines<'_> {
                 // Files from Windows end lines with CRLF.
                 line.pop_if(|last| *last == b'\r');
             }
-            let text = if number == 1 { chronik_core::text::without_mark(&line) } else { &line };
+            let text = if number == 1 { chronik_core::text::without_bom(&line) } else { &line };
             if self.args.input == Input::Json {
                 self.json_record(number, text)?;
             } else if text.trim_ascii().is_empty() && self.encoders[1].is_some() {

@@ -89,8 +89,8 @@ fn with_line_breaks(pem: &str) -> String {
 /// The first `-----BEGIN …-----` or `-----END …-----`, with the text before and after it.
 fn split_at_delimiter(line: &str) -> Option<(&str, &str, &str)> {
     const DASHES: &str = "-----";
-    let mut places = line.match_indices(DASHES).map(|(at, _)| line.split_at(at));
-    let (before, rest) = places.find(|(_, rest)| rest.starts_with("-----BEGIN ") || rest.starts_with("-----END "))?;
+    let mut splits = line.match_indices(DASHES).map(|(at, _)| line.split_at(at));
+    let (before, rest) = splits.find(|(_, rest)| rest.starts_with("-----BEGIN ") || rest.starts_with("-----END "))?;
     let (delimiter, after) = rest.split_at(rest[DASHES.len()..].find(DASHES)? + 2 * DASHES.len());
     Some((before, delimiter, after))
 }

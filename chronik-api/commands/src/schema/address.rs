@@ -93,13 +93,13 @@ impl Address {
     }
 
     /// Reads the files. `place` is named in the question for a password.
-    pub fn security(&self, place: &str) -> Result<Security, Failure> {
+    pub fn security(&self, target: &str) -> Result<Security, Failure> {
         let (option, given) = (self.option, &self.security);
         if given.password_file.is_some() && given.user.is_none() {
             return Err(Failure::usage(format!("a password for --{option} needs --{option}-user")));
         }
         let read = given.without_login().and_then(|(security, _)| {
-            Ok(Security { login: given.login(None, |user| password::ask(user, place))?, ..security })
+            Ok(Security { login: given.login(None, |user| password::ask(user, target))?, ..security })
         });
         read.map_err(|why| Failure::usage(self.with_own_options(&why.0)))
     }

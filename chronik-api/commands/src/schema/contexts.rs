@@ -3,8 +3,7 @@
 use super::registry::Registry;
 use crate::ClientArgs;
 use chronik_admin::configs::Owner;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::metadata::topic_config::{SCHEMA_CONTEXT, schema_context};
 use chronik_proto_kafka::ErrorCode;

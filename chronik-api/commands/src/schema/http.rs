@@ -4,8 +4,7 @@ use super::address::Address;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::schema::references;
 use chronik_admin::schema::registry::NO_ROUTE;
 use chronik_client::Retries;
@@ -228,7 +227,7 @@ fn excerpt(body: &[u8]) -> String {
         let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
         printable(&line.chars().take(EXCERPT_CHARS_MAX).collect::<String>())
     };
-    let text = String::from_utf8_lossy(chronik_core::text::without_mark(&body[..body.len().min(TITLE_WITHIN_BYTES)]));
+    let text = String::from_utf8_lossy(chronik_core::text::without_bom(&body[..body.len().min(TITLE_WITHIN_BYTES)]));
     if !text.trim_start().starts_with('<') {
         return shortened(&text);
     }

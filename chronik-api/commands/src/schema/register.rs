@@ -127,14 +127,14 @@ fn resolve(candidate: &mut Candidate, registry: &mut Registry) -> Result<(), Fai
 }
 
 pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
-    let FileArgs { file, registry: place, .. } = &args.file;
-    let (mut candidate, mut registry, file) = (args.file.read()?, place.open()?, file.display());
+    let FileArgs { file, registry: registry_args, .. } = &args.file;
+    let (mut candidate, mut registry, file) = (args.file.read()?, registry_args.open()?, file.display());
     resolve(&mut candidate, &mut registry)?;
     let subject = &candidate.subject;
     let finding = candidate.check(&mut registry, args.version);
     let finding = finding.map_err(failure(format!("checking {file} for subject {subject}")))?;
     let version = if let Finding::Registered(version) = finding { version } else { None };
-    let follows_level = matches!(finding, Finding::Compatible) && args.version.is_none() && !place.client.json;
+    let follows_level = matches!(finding, Finding::Compatible) && args.version.is_none() && !registry_args.client.json;
     let compared = follows_level.then(|| candidate.compared(&mut registry));
     let (result, line, reasons) = match finding {
         Finding::Registered(_) => {
@@ -148,9 +148,12 @@ pub(super) fn check(args: &CheckArgs) -> Result<(), Failure> {
     };
     let (is_accepted, reasons) = (reasons.is_none(), reasons.unwrap_or_default());
     let object = json!({ "subject": subject, "accepted": is_accepted, "result": result, "version": version, "reasons": reasons });
-    let said = place.client.say(object, &format!("{file} {line} subject {subject}")).and_then(|()| {
+    let said = registry_args.client.say(object, &format!("{file} {line} subject {subject}")).and_then(|()| {
         compared.iter().for_each(|sentence| chronik_admin::failure::note(&chronik_wire::printable(sentence)));
-        reasons.iter().filter(|_| !place.client.json).try_for_each(|reason| output::line(&format!("  {reason}")))
+        reasons
+            .iter()
+            .filter(|_| !registry_args.client.json)
+            .try_for_each(|reason| output::line(&format!("  {reason}")))
     });
     // A reader that has ended must not turn a no into a success.
     if is_accepted { said } else { Err(Failure::No) }

@@ -5,7 +5,7 @@ use crate::announce::DryRun;
 use crate::output::Table;
 use chronik_admin::failure::Failure;
 use chronik_admin::hints::explained;
-use chronik_admin::offsets::{Found, Place};
+use chronik_admin::offsets::{Found, OffsetSpec};
 use chronik_admin::text::counted;
 use chronik_admin::topic::change::{apply_partitions, wait_for_partitions};
 use chronik_admin::values;
@@ -52,29 +52,29 @@ pub struct DeleteRecordsArgs {
 }
 
 pub(super) fn delete_records(args: &DeleteRecordsArgs) -> Result<(), Failure> {
-    let place = match (args.before_offset, &args.before_time) {
-        (Some(offset), _) => Place::At(offset),
-        (None, Some(text)) => Place::at_time("--before-time", text, values::now_ms())?,
-        (None, None) => Place::Latest,
+    let spec = match (args.before_offset, &args.before_time) {
+        (Some(offset), _) => OffsetSpec::At(offset),
+        (None, Some(text)) => OffsetSpec::at_time("--before-time", text, values::now_ms())?,
+        (None, None) => OffsetSpec::Latest,
     };
     let (mut client, name) = (args.client.connect_current_or_any()?, &args.name);
     let mut topic = client.topic(name, false)?;
     topic.keep(&args.partition).map_err(Failure::usage)?;
-    let places = place.find(&mut client, &topic)?;
+    let resolved = spec.find(&mut client, &topic)?;
     let is_beyond = |found: &Found| args.before_offset.is_some_and(|offset| offset > found.end);
-    if let Some((partition, Found { offset, end, .. })) = places.iter().find(|(_, found)| is_beyond(found)) {
+    if let Some((partition, Found { offset, end, .. })) = resolved.iter().find(|(_, found)| is_beyond(found)) {
         return Err(Failure::failed(format!(
             "nothing was deleted: --before-offset {offset} is beyond the end of {name} partition {partition}, which is {end}. \
              Select partitions with --partition, or delete all records with --all"
         )));
     }
-    let offsets = places.values().map(|at| at.inside().saturating_sub(at.start)).fold(0, i64::saturating_add);
-    let all = places.values().map(|at| at.end.saturating_sub(at.start)).fold(0, i64::saturating_add);
-    let partitions = counted(places.len(), "partition");
+    let offsets = resolved.values().map(|at| at.inside().saturating_sub(at.start)).fold(0, i64::saturating_add);
+    let all = resolved.values().map(|at| at.end.saturating_sub(at.start)).fold(0, i64::saturating_add);
+    let partitions = counted(resolved.len(), "partition");
     let what = format!("delete {offsets} of {all} offsets in {partitions} of topic {name}, without an undo");
     args.dry_run.announce(&mut client, &what)?;
     let (mut rows, mut failed) = (Vec::new(), Vec::new());
-    for ((partition, at), leader) in places.into_iter().zip(topic.leaders.into_values()) {
+    for ((partition, at), leader) in resolved.into_iter().zip(topic.leaders.into_values()) {
         let to = at.inside();
         let start = if args.dry_run.is_on { Ok(to) } else { delete(&mut client, leader, name, partition, to) };
         let start = start.map_err(|why| failed.push(explained(&why))).unwrap_or(at.start);

@@ -1,7 +1,6 @@
 //! `chronik topic create`.
 
-use crate::ClientArgs;
-use crate::output;
+use crate::{ClientArgs, output};
 use chronik_admin::failure::Failure;
 use chronik_admin::hints::explained;
 use chronik_admin::topic::create::{NewTopic, apply, wait_for_leaders};

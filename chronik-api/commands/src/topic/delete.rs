@@ -2,14 +2,13 @@
 
 use super::{first_pattern, undo, without_repeats};
 use crate::announce::DryRun;
-use crate::output;
-use crate::{ClientArgs, mirror};
+use crate::{ClientArgs, mirror, output};
 use chronik_admin::announce::amount_of_topic;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::hints::explained;
+use chronik_admin::mirror_locks;
 use chronik_admin::plans::Remark;
 use chronik_admin::topic::delete::{Plan, apply, outcome, plan, wait_until_gone};
-use chronik_admin::{failure, mirror_locks};
 use chronik_core::ids::TopicId;
 use chronik_proto_kafka::api::delete_topics::DeleteTopicState;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -60,7 +59,7 @@ pub(super) fn run(
     let mut mirrored = mirror_locks::among(&mut client, names);
     if dry_run.is_on {
         mirrored.retain(|topic| planned.iter().any(|it| it["topic"] == topic.name.as_str()));
-        mirror::note_remaining_locks(&mirrored);
+        mirror::warn_of_remaining_locks(&mirrored);
         dry_run.print(args, planned.into())?;
         return Failure::all(refused);
     }
@@ -87,7 +86,7 @@ pub(super) fn run(
         }
         shown.push(json!({ "topic": name, "deleted": deleted, "error": ErrorCode(result.error_code).name() }));
     }
-    mirror::note_remaining_locks(&mirrored);
+    mirror::warn_of_remaining_locks(&mirrored);
     wait_until_gone(&mut client, &results);
     if args.json {
         output::json(shown)?;

@@ -1,13 +1,12 @@
 //! The part of `chronik topic replicas --reduce` that removes replicas.
 
-use crate::ClientArgs;
 use crate::cluster::scrub::verify_leaders;
 use crate::moves::Look;
-use crate::output;
-use chronik_admin::configs::Owner;
+use crate::{ClientArgs, output};
+use chronik_admin::configs::{self, Owner};
+use chronik_admin::failure;
 use chronik_admin::failure::Failure;
 use chronik_admin::text::counted;
-use chronik_admin::{configs, failure};
 use chronik_client::{Client, To};
 use chronik_core::metadata::guards::MIN_REPLICAS;
 use chronik_wire::operations::reports::Reduced;
@@ -56,7 +55,7 @@ impl Reduction {
         let request =
             ReduceReplicas { topic: topic.into(), replicas: self.replicas, is_for_all: self.is_for_all, dry_run };
         let doing = format!("removing replicas of {topic}");
-        Ok(client.retry_at(ReduceReplicas::PLACE, |client, to| client.operate_at(to, &request, &doing))?)
+        Ok(client.retry_at(ReduceReplicas::ROUTE, |client, to| client.operate_at(to, &request, &doing))?)
     }
 
     /// The leaders stay, so their records are verified first.

@@ -2,7 +2,7 @@
 
 use super::reduce::Reduction;
 use crate::configs;
-use crate::moves::{Left, Look, MoveArgs, PartitionState, Progress, conclude, follow, warn_of_room};
+use crate::moves::{Left, Look, MoveArgs, PartitionState, Progress, conclude, follow, warn_of_low_space};
 use crate::output::{Table, about};
 use chronik_admin::configs::{Operation, Owner};
 use chronik_admin::failure::Failure;
@@ -111,7 +111,7 @@ pub(super) fn run(args: &ReplicasArgs) -> Result<(), Failure> {
         reduction.iter().try_for_each(Reduction::print)?;
         print_plan(left, &topics, rate, of_new)?;
     }
-    warn_of_room(left, &look);
+    warn_of_low_space(left, &look);
     let topic =
         |(name, left): (&Str, &Left)| json!({ "topic": &**name, "replicas": left.replicas, "bytes": left.bytes });
     let listed: Vec<Value> = topics.iter().map(topic).collect();

@@ -5,12 +5,11 @@ use crate::configs::{self, shown};
 use crate::output::{self, Table};
 use crate::topic_patterns::TopicPatterns;
 use crate::{ClientArgs, acl};
-use chronik_admin::configs::Described;
-use chronik_admin::configs::Owner;
-use chronik_admin::failure::Failure;
+use chronik_admin::configs::{Described, Owner};
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::hints::explained;
+use chronik_admin::text;
 use chronik_admin::values;
-use chronik_admin::{failure, text};
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic, check};
 use chronik_proto_kafka::api::list_partition_reassignments::{
     ListPartitionReassignmentsRequest, OngoingPartitionReassignment,

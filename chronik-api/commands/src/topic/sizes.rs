@@ -2,8 +2,8 @@
 //!
 //! **Invariant:** a sum that lacks a replica is unknown, and never shown as a smaller size.
 
-use chronik_admin::failure::Failure;
-use chronik_admin::{failure, text};
+use chronik_admin::failure::{self, Failure};
+use chronik_admin::text;
 use chronik_client::{Client, ClientError, To, check};
 use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;

@@ -7,7 +7,9 @@ use crate::output::{self, Table};
 use chronik_admin::failure::Failure;
 use chronik_admin::plans::Remark;
 use chronik_admin::text::date;
-use chronik_admin::topic::undo::{Restored, all_kept, describe, on_kept, plan, select, send, with_amount};
+use chronik_admin::topic::undo::{
+    Restored, all_soft_deleted, describe, operate_on_soft_deleted, plan, select, send, with_amount,
+};
 use chronik_admin::{acl, failure};
 use chronik_client::{Client, ClientError};
 use chronik_core::ids::TopicId;
@@ -54,9 +56,9 @@ pub struct EraseArgs {
 
 pub(super) fn list(selection: &Selection, args: &ClientArgs) -> Result<(), Failure> {
     let mut client = args.connect()?;
-    let mut all = all_kept(&mut client)?;
+    let mut all = all_soft_deleted(&mut client)?;
     let has_any = !all.is_empty();
-    all.retain(|kept| selection.has(&kept.topic, false));
+    all.retain(|soft_deleted| selection.has(&soft_deleted.topic, false));
     if all.is_empty() && has_any && !args.json {
         failure::note("Nothing of these topics can be restored. `chronik topic list --deleted` shows what can.");
         return Ok(());
@@ -80,10 +82,11 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
     let mut client = args.client.connect()?;
     let how = Restore { replaces: args.replace, allows_loss: args.allow_loss };
     let plan = plan(&mut client, &args.name, args.id.as_deref(), how)?;
-    let kept = &plan.kept;
-    let replaces = if args.replace && kept.is_topic() { ", and delete the topic that has its name" } else { "" };
-    if args.allow_loss && kept.is_topic() {
-        crate::announce::inventory(&mut client, Order::Restore { topic_id: kept.key.0.0 });
+    let soft_deleted = &plan.soft_deleted;
+    let replaces =
+        if args.replace && soft_deleted.is_topic() { ", and delete the topic that has its name" } else { "" };
+    if args.allow_loss && soft_deleted.is_topic() {
+        crate::announce::inventory(&mut client, Order::Restore { topic_id: soft_deleted.key.0.0 });
     }
     args.dry_run.announce(&mut client, &format!("restore {}{replaces}", plan.what()))?;
     plan.remarks.iter().for_each(Remark::print);
@@ -93,7 +96,7 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         return Err(Failure::failed(format!("{doing}: {}", printable(&message))));
     }
     sent?;
-    let mut shown = json!(kept);
+    let mut shown = json!(soft_deleted);
     if plan.is_copy {
         shown["only_retention"] = true.into();
     }
@@ -108,10 +111,15 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
         (shown["replicas"], shown["offline_partitions"]) = (replicas.into(), offline.into());
         return output::json(shown);
     }
-    match kept.is_topic() {
-        true => writeln!(out, "restored {}; partitions: {}, replicas: {replicas}", describe(kept), kept.partitions)?,
+    match soft_deleted.is_topic() {
+        true => writeln!(
+            out,
+            "restored {}; partitions: {}, replicas: {replicas}",
+            describe(soft_deleted),
+            soft_deleted.partitions
+        )?,
         false if plan.is_copy => writeln!(out, "restored {}", plan.what())?,
-        false => writeln!(out, "restored {}, and its former retention", describe(kept))?,
+        false => writeln!(out, "restored {}, and its former retention", describe(soft_deleted))?,
     }
     if let Some(line) = restored.without_leader() {
         writeln!(out, "{line}")?;
@@ -125,12 +133,16 @@ pub(super) fn restore(args: &RestoreArgs) -> Result<(), Failure> {
 pub(super) fn erase(args: &EraseArgs) -> Result<(), Failure> {
     let (mut client, name) = (args.client.connect()?, &args.name);
     let all = select(&mut client, name, args.id.as_deref())?;
-    for kept in &all {
-        let command = if kept.is_topic() { Command::Erase(kept.key.0) } else { Command::EraseRecords(kept.key.0) };
-        args.dry_run.announce(&mut client, &format!("erase {}", with_amount(kept)))?;
+    for soft_deleted in &all {
+        let command = if soft_deleted.is_topic() {
+            Command::Erase(soft_deleted.key.0)
+        } else {
+            Command::EraseRecords(soft_deleted.key.0)
+        };
+        args.dry_run.announce(&mut client, &format!("erase {}", with_amount(soft_deleted)))?;
         send(&mut client, name, command, args.dry_run.is_on, &format!("erasing topic {name}"))?;
         if !args.client.json && !args.dry_run.is_on {
-            output::line(&format!("erased {}", describe(kept)))?;
+            output::line(&format!("erased {}", describe(soft_deleted)))?;
         }
     }
     args.dry_run.print(&args.client, json!(all))
@@ -139,5 +151,5 @@ pub(super) fn erase(args: &EraseArgs) -> Result<(), Failure> {
 /// Erases a topic that was just deleted.
 pub(super) fn erase_deleted(client: &mut Client, name: &str, id: TopicId) -> Result<(), ClientError> {
     let request = Undo { commands: vec![(name.to_owned(), Text(Command::Erase(id)))], dry_run: false };
-    on_kept(client, &request, &format!("topic {name} is deleted, but erasing it"))
+    operate_on_soft_deleted(client, &request, &format!("topic {name} is deleted, but erasing it"))
 }

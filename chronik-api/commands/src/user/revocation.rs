@@ -2,11 +2,9 @@
 //!
 //! The controller changes all in one step. Kafka and nodes of 0.5.0 lack that operation: there, only the passwords are deleted.
 
-use crate::ClientArgs;
 use crate::announce::DryRun;
-use crate::output;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use crate::{ClientArgs, output};
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::plans::Remark;
 use chronik_admin::text::counted;
 use chronik_admin::user::revocation::{Deletion, demote, still_configured};

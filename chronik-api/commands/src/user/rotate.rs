@@ -6,8 +6,7 @@
 
 use crate::{ClientArgs, password};
 use chronik_admin::failure::Failure;
-use chronik_admin::user::old_until;
-use chronik_admin::user::{alter, described, upsertion};
+use chronik_admin::user::{alter, described, old_until, upsertion};
 use chronik_admin::values;
 use chronik_core::metadata::controller::OLD_PASSWORD_MAX;
 use chronik_core::security::ScramMechanism;

@@ -62,7 +62,7 @@ pub fn read(path: &Path) -> Result<FirstUser, Failure> {
 }
 
 fn parse(text: &[u8]) -> Result<FirstUser, String> {
-    let verifier: Verifier = serde_json::from_slice(text::without_mark(text)).map_err(|why| why.to_string())?;
+    let verifier: Verifier = serde_json::from_slice(text::without_bom(text)).map_err(|why| why.to_string())?;
     if verifier.user.is_empty() || verifier.credentials.is_empty() {
         return Err("it has no user, or no credential".into());
     }

@@ -17,7 +17,7 @@ pub fn besides_logs(config: &Config) -> u64 {
 }
 
 /// The descriptors for logs: the rest, but at least half of all.
-pub fn for_logs(config: &Config) -> usize {
+pub(crate) fn for_logs(config: &Config) -> usize {
     share(getrlimit(Resource::Nofile).current, besides_logs(config))
 }
 

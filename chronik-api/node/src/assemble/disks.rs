@@ -2,20 +2,18 @@
 
 mod names;
 
-pub use names::forget_mistaken_disk;
-pub use names::without_second_names;
+pub use names::{forget_mistaken_disk, without_second_names};
 
-use super::notes::NoteFiles;
+use super::state_files::StateFileDirectory;
 use super::{LOGS_DIRECTORY, engines_on_disks, log_start_warnings, segment_options, segment_threads};
 use chronik_config::Config;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::NodeId;
 use chronik_core::problems::Refused;
 use chronik_core::wal::WalEngine;
-use chronik_replicas::engines::disks::past;
-use chronik_replicas::engines::disks::{self, Directory, Examined, Folder, IDENTITY_FILE, Setup};
-use chronik_replicas::engines::notes::{self, Content, DISK_COUNTERS, DISKS, MARKED_LOGS};
+use chronik_replicas::engines::disks::{self, Directory, Examined, Folder, IDENTITY_FILE, Setup, past};
 use chronik_replicas::engines::removed_files::RemovedFiles;
+use chronik_replicas::engines::state_files::{self, Content, DISK_COUNTERS, DISKS, IDENTIFIED_LOGS};
 use chronik_replicas::metadata::METADATA_LOG;
 use chronik_replicas::metadata::settings::absolute;
 use chronik_runtime::lock;
@@ -37,7 +35,7 @@ struct HostDirectory {
     options: SegmentOptions,
     engines: usize,
     /// The logs that had files at the last stop. Taken by the first start of the engine.
-    marked: Arc<Mutex<Option<Arc<[String]>>>>,
+    identified: Arc<Mutex<Option<Arc<[String]>>>>,
 }
 
 struct HostFolder {
@@ -149,10 +147,10 @@ impl Folder for HostFolder {
 
     fn start_engine(self: Box<Self>) -> Result<Arc<dyn WalEngine>, String> {
         let Self { directory, disk } = *self;
-        let marked = lock(&directory.marked).take();
-        for log in marked.iter().flat_map(|marked| marked.iter()) {
+        let identified = lock(&directory.identified).take();
+        for log in identified.iter().flat_map(|identified| identified.iter()) {
             if disk.remove_dir(Path::new(log)).is_ok() {
-                super::notes::report_emptied(&directory.logs.join(log));
+                super::state_files::report_emptied(&directory.logs.join(log));
             }
         }
         // A write that hangs must not stop a task that also serves other disks.
@@ -163,14 +161,14 @@ impl Folder for HostFolder {
     }
 }
 
-fn directories(config: &Config, marked: Option<Arc<[String]>>) -> Vec<Arc<dyn Directory>> {
+fn directories(config: &Config, identified: Option<Arc<[String]>>) -> Vec<Arc<dyn Directory>> {
     let directory = |path: PathBuf| -> Arc<dyn Directory> {
         Arc::new(HostDirectory {
             path: path.display().to_string(),
             logs: path.join(LOGS_DIRECTORY),
             options: segment_options(config),
             engines: engines_on_disks(config),
-            marked: Arc::new(Mutex::new(marked.clone())),
+            identified: Arc::new(Mutex::new(identified.clone())),
         })
     };
     config.further_disks().into_iter().map(directory).collect()
@@ -192,7 +190,7 @@ fn look_limit(config: &Config) -> Duration {
 /// See [`past`].
 fn check_single(config: &Config, directories: &[Arc<dyn Directory>]) -> Result<(), Refused> {
     let data_dir = &config.node.data_dir;
-    past::check_single(&NoteFiles(data_dir.clone()), NodeId(config.node.id), has_metadata(config), || {
+    past::check_single(&StateFileDirectory(data_dir.clone()), NodeId(config.node.id), has_metadata(config), || {
         let found = on_each(directories.to_vec(), look_limit(config), |directory| past::look(&*directory));
         directories.iter().map(|directory| directory.path().to_owned()).zip(found).collect()
     })
@@ -204,16 +202,18 @@ pub fn setup(config: &Config) -> Result<Option<Setup>, Refused> {
         return Ok(None);
     }
     let data_dir = &config.node.data_dir;
-    NoteFiles(data_dir.clone()).check_device()?;
+    StateFileDirectory(data_dir.clone()).check_device()?;
     names::check_data_dir(config)?;
-    if config.further_disks().is_empty() && ![DISKS, DISK_COUNTERS].iter().any(|note| data_dir.join(note).exists()) {
+    if config.further_disks().is_empty()
+        && ![DISKS, DISK_COUNTERS].iter().any(|file_name| data_dir.join(file_name).exists())
+    {
         return Ok(None);
     }
-    let marked = match notes::read::<Vec<String>>(&NoteFiles(data_dir.clone()), MARKED_LOGS) {
-        Ok(Content::Intact(marked)) => Some(marked.into()),
+    let identified = match state_files::read::<Vec<String>>(&StateFileDirectory(data_dir.clone()), IDENTIFIED_LOGS) {
+        Ok(Content::Intact(identified)) => Some(identified.into()),
         _ => None,
     };
-    let directories = directories(config, marked);
+    let directories = directories(config, identified);
     // A running broker raises the counters while they are read.
     if !config.is_cluster() && !super::is_in_use(config) {
         check_single(config, &directories)?;
@@ -228,7 +228,7 @@ pub fn setup(config: &Config) -> Result<Option<Setup>, Refused> {
 
 /// Whether a disk has logs of replicas. The disks are only read if the data directory has no list, since one may hang.
 pub fn have_logs(config: &Config) -> Result<bool, String> {
-    match disks::lists_replicas(&NoteFiles(config.node.data_dir.clone())) {
+    match disks::lists_replicas(&StateFileDirectory(config.node.data_dir.clone())) {
         Some(has_replicas) => Ok(has_replicas),
         None => Ok(examine(config).map_err(|why| why.to_string())?.iter().any(|disk| !disk.logs.is_empty())),
     }
@@ -246,6 +246,6 @@ pub fn leave_out_hanging(config: &mut Config) {
 pub fn examine(config: &Config) -> Result<Vec<Examined>, Refused> {
     let (config, _) = &without_second_names(config);
     let Some(Setup { directories, .. }) = setup(config)? else { return Ok(Vec::new()) };
-    disks::examine(&NoteFiles(config.node.data_dir.clone()), NodeId(config.node.id), &directories)
+    disks::examine(&StateFileDirectory(config.node.data_dir.clone()), NodeId(config.node.id), &directories)
         .map_err(Refused::from)
 }

@@ -5,7 +5,7 @@
 
 use super::plugin::{self, PLUGIN_DIRECTORY, PLUGINS_DIRECTORY, PluginStartError};
 use chronik_config::{Config, Engine, PluginOptions};
-use chronik_replicas::engines::{Engines, notes};
+use chronik_replicas::engines::{Engines, state_files};
 use serde_json::{Value, json};
 use std::fs;
 use std::io;
@@ -21,7 +21,7 @@ struct Owner {
 }
 
 fn file(directory: &Path) -> PathBuf {
-    directory.with_extension(notes::OWNER)
+    directory.with_extension(state_files::OWNER)
 }
 
 fn has_files(directory: &Path) -> bool {
@@ -52,7 +52,7 @@ impl Owner {
     fn write(&self, directory: &Path) {
         let (path, content) =
             (file(directory), json!({ "format": FORMAT, "plugin": self.plugin, "cluster": self.cluster }));
-        if let Err(why) = super::notes::replace(&path, format!("{content}\n").as_bytes()) {
+        if let Err(why) = super::state_files::replace(&path, format!("{content}\n").as_bytes()) {
             tracing::warn!("{} cannot be written: {why}", path.display());
         }
     }
@@ -79,7 +79,7 @@ pub async fn check_plugin(config: &Config, name: &Engine, given: &PluginOptions)
 }
 
 /// Records the plug-in that has started in the engine's directory.
-pub(super) fn note_plugin(config: &Config, name: &Engine, plugin: &str) {
+pub(super) fn record_plugin(config: &Config, name: &Engine, plugin: &str) {
     let directory = plugin::directory(config, name);
     if !Owner::read(&directory).is_ok_and(|owner| owner.is_some_and(|owner| owner.plugin == plugin)) {
         Owner { plugin: plugin.to_owned(), cluster: None }.write(&directory);

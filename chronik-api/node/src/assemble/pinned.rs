@@ -1,9 +1,9 @@
 //! Keeps a running node from writing into the mount point of its data directory after that was unmounted. Files there would let
 //! the next start take the mount point for the data directory.
 
-use super::notes::NoteFiles;
-use chronik_replicas::engines::notes::Notes;
+use super::state_files::StateFileDirectory;
 use chronik_replicas::engines::removed_files::RemovedFiles;
+use chronik_replicas::engines::state_files::StateFiles;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -21,28 +21,28 @@ pub fn check_is_same(path: &Path, open: &File) -> io::Result<()> {
 
 /// The small files of the data directory with which the node has started.
 pub struct PinnedFiles {
-    files: NoteFiles,
+    files: StateFileDirectory,
     directory: File,
 }
 
 impl PinnedFiles {
     pub fn open(data_dir: &Path) -> io::Result<Self> {
-        Ok(Self { files: NoteFiles(data_dir.to_owned()), directory: File::open(data_dir)? })
+        Ok(Self { files: StateFileDirectory(data_dir.to_owned()), directory: File::open(data_dir)? })
     }
 
-    fn files(&self) -> io::Result<&NoteFiles> {
+    fn files(&self) -> io::Result<&StateFileDirectory> {
         check_is_same(&self.files.0, &self.directory)?;
         Ok(&self.files)
     }
 }
 
-impl Notes for PinnedFiles {
+impl StateFiles for PinnedFiles {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         self.files()?.read(name)
     }
 
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        Notes::write(self.files()?, name, content)
+        StateFiles::write(self.files()?, name, content)
     }
 }
 
@@ -74,11 +74,11 @@ mod tests {
         let data = home.path().join("data");
         fs::create_dir(&data).expect("created");
         let files = PinnedFiles::open(&data).expect("opened");
-        Notes::write(&files, "note", b"first").expect("written");
+        StateFiles::write(&files, "note", b"first").expect("written");
 
         fs::rename(&data, home.path().join("away")).expect("moved");
         fs::create_dir(&data).expect("created");
-        assert!(Notes::write(&files, "note", b"second").is_err());
+        assert!(StateFiles::write(&files, "note", b"second").is_err());
         assert!(RemovedFiles::write(&files, "records", b"second").is_err());
         assert_eq!(fs::read_dir(&data).expect("listed").count(), 0);
 

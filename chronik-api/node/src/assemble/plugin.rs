@@ -89,7 +89,7 @@ pub async fn start_as_owner(
 ) -> Result<Started, PluginStartError> {
     owners::check_plugin(config, name, given).await?;
     let engine = run(config, name, given, verify, PluginEngine::start).await?;
-    owners::note_plugin(config, name, &engine.info().name);
+    owners::record_plugin(config, name, &engine.info().name);
     Ok(Started::of(engine))
 }
 

@@ -3,7 +3,7 @@
 
 use super::LOGS_DIRECTORY;
 use chronik_config::Config;
-use chronik_replicas::engines::notes::{NOTES, OTHER_FILES};
+use chronik_replicas::engines::state_files::{OTHER_FILES, STATE_FILES};
 use rustix::fs::Mode;
 use std::fs::{self, Metadata, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
@@ -40,7 +40,7 @@ fn directories(config: &Config) -> Vec<PathBuf> {
 
 /// Whether the directory has nothing of others. `node.data_dir` may also be a home or `/tmp`, whose rights must stay.
 fn is_exclusive(data_dir: &Path) -> bool {
-    let is_own = |name: &str| [NOTES, OTHER_FILES, &WITH_CONTENT, &FURTHER].concat().contains(&name);
+    let is_own = |name: &str| [STATE_FILES, OTHER_FILES, &WITH_CONTENT, &FURTHER].concat().contains(&name);
     let has_only_own = |mut entries: fs::ReadDir| {
         entries.all(|entry| entry.is_ok_and(|entry| entry.file_name().to_str().is_some_and(is_own)))
     };

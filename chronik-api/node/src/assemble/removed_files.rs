@@ -1,6 +1,6 @@
 //! The directory `removed-records` in the data directory, or in the folder `logs` of a further disk.
 
-use super::notes::{NoteFiles, replace};
+use super::state_files::{StateFileDirectory, replace};
 use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
 use chronik_replicas::engines::removed_files::RemovedFiles;
 use std::fs::{self, File};
@@ -14,7 +14,7 @@ fn if_found<T>(outcome: io::Result<T>) -> io::Result<Option<T>> {
     }
 }
 
-impl RemovedFiles for NoteFiles {
+impl RemovedFiles for StateFileDirectory {
     fn list(&self) -> io::Result<Vec<(String, u64)>> {
         let directory = self.0.join(DIRECTORY);
         let mut files = Vec::new();
@@ -38,7 +38,7 @@ impl RemovedFiles for NoteFiles {
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        if_found(super::notes::remove(&self.0.join(DIRECTORY).join(name))).map(drop)
+        if_found(super::state_files::remove(&self.0.join(DIRECTORY).join(name))).map(drop)
     }
 
     fn sync_names(&self) -> io::Result<()> {

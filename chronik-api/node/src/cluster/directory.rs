@@ -7,9 +7,9 @@
 use super::{METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::Purpose;
 use crate::assemble::engines::Engines;
-use crate::assemble::notes::NoteFiles;
+use crate::assemble::state_files::StateFileDirectory;
 use chronik_cluster::quorum::disk::{Disk, DiskError, NoReserve, Stored};
-use chronik_cluster::quorum::growth::{Growth, GrowthError, MetadataPlace};
+use chronik_cluster::quorum::growth::{Growth, GrowthError, MetadataLocation};
 use chronik_cluster::quorum::opening;
 use chronik_config::{Config, Engine};
 use chronik_core::causes::with_causes;
@@ -17,7 +17,7 @@ use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::problems::Refused;
 use chronik_core::wal::{EngineError, WalEngine};
-use chronik_replicas::engines::notes;
+use chronik_replicas::engines::state_files;
 use chronik_replicas::metadata::OpenError;
 use chronik_replicas::metadata::single::SingleLog;
 use chronik_runtime::Runtime;
@@ -119,26 +119,26 @@ pub async fn check(
     if config.is_cluster() && single.is_none() {
         return Ok(None);
     }
-    let place = MetadataPlace::of(single.as_ref(), stored(&metadata, purpose).await.map_err(DirectoryError::advised)?);
+    let location =
+        MetadataLocation::of(single.as_ref(), stored(&metadata, purpose).await.map_err(DirectoryError::advised)?);
     // A broker without topics has nothing that could be hidden.
     let topics = single.as_ref().map_or(0, |single| single.image.topics_count());
-    match (config.is_cluster(), place, topics) {
-        (_, MetadataPlace::GrownAndLost, _) => Err(DirectoryError::MetadataLost { directory }),
-        (false, MetadataPlace::Grown, _) | (false, MetadataPlace::InCluster, 0) => {
+    match (config.is_cluster(), location, topics) {
+        (_, MetadataLocation::GrownAndLost, _) => Err(DirectoryError::MetadataLost { directory }),
+        (false, MetadataLocation::Grown, _) | (false, MetadataLocation::InCluster, 0) => {
             Err(DirectoryError::InCluster { directory })
         }
-        (false, MetadataPlace::InCluster, _) => {
+        (false, MetadataLocation::InCluster, _) => {
             tracing::warn!(directory, "topics of the cluster that this broker was in are not served");
             Ok(None)
         }
-        (true, MetadataPlace::InCluster, 1..) => {
+        (true, MetadataLocation::InCluster, 1..) => {
             tracing::warn!(directory, "{topics} topics from before this broker was in a cluster are not served");
             Ok(None)
         }
-        (false, MetadataPlace::Alone { .. }, _) | (true, MetadataPlace::Grown | MetadataPlace::InCluster, _) => {
-            Ok(None)
-        }
-        (true, MetadataPlace::Alone { is_copied }, _) => {
+        (false, MetadataLocation::Alone { .. }, _)
+        | (true, MetadataLocation::Grown | MetadataLocation::InCluster, _) => Ok(None),
+        (true, MetadataLocation::Alone { is_copied }, _) => {
             let node = NodeId(config.node.id);
             let refusal = if config.cluster.voters.0.iter().any(|voter| voter.node != node.0) {
                 DirectoryError::RanAlone { directory, topics, node }
@@ -160,7 +160,7 @@ pub async fn has_had_logs(config: &Config, engines: &Engines) -> Result<bool, Di
         return Ok(false);
     }
     let has_logs = engines.for_metadata().list().await?.iter().any(|log| log.topic != TopicId::METADATA);
-    Ok(has_logs || notes::has_created(&NoteFiles(config.node.data_dir.clone())))
+    Ok(has_logs || state_files::has_created(&StateFileDirectory(config.node.data_dir.clone())))
 }
 
 /// Checks whether the metadata of a node can be read, and belongs to the node of the configuration. Changes nothing.

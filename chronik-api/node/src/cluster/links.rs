@@ -6,7 +6,7 @@ use super::status::{numbers, path};
 use chronik_cluster::quorum::node::QuorumStatus;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
 use chronik_core::metadata::transport_rules::{RAFT_TRANSPORT, REPLICATION_TRANSPORT, ignored_choice};
 use chronik_core::problems::{OtherTransport, Quorum, Unconnected};
 use chronik_kafka::broker::Broker;
@@ -205,7 +205,7 @@ impl ClusterLinks {
             brokers: image.brokers().len(),
             brokers_fenced: image.brokers().values().filter(|broker| broker.fenced).count(),
             partitions_without_leader: partitions.filter(|partition| is_known && partition.leader.is_none()).count(),
-            obstacles: own_obstacles(broker, &image),
+            demotion_reasons: own_demotion_reasons(broker, &image),
             sessions_down: vec![down(RAFT), down(REPLICATION)],
             links: self.link_samples(&image),
             replication_transport: self.replication_transport(broker),
@@ -233,10 +233,10 @@ impl ClusterLinks {
 }
 
 /// Each reason why a broker should not lead, and whether it applies to this one.
-fn own_obstacles(broker: &Broker, image: &Image) -> Vec<(&'static str, bool)> {
-    let all = broker.cluster.as_ref().map(|cluster| cluster.controller_client.obstacles()).unwrap_or_default();
+fn own_demotion_reasons(broker: &Broker, image: &Image) -> Vec<(&'static str, bool)> {
+    let all = broker.cluster.as_ref().map(|cluster| cluster.controller_client.demotion_reasons()).unwrap_or_default();
     let active: Vec<NodeId> = image.brokers().keys().copied().filter(|node| image.is_active(*node)).collect();
-    let has = |obstacle| all.brokers.get(&broker.node).is_some_and(|own| own.contains_key(&obstacle));
-    let found = Obstacle::ALL.into_iter().map(|obstacle| (obstacle.word(), has(obstacle)));
+    let has = |reason| all.brokers.get(&broker.node).is_some_and(|own| own.contains_key(&reason));
+    let found = DemotionReason::ALL.into_iter().map(|reason| (reason.word(), has(reason)));
     found.chain([("replication_links", all.is_cut_off(broker.node, &active))]).collect()
 }

@@ -352,7 +352,7 @@ fn own_address(config: &Config) -> String {
 }
 
 /// Formats an advertised address. The default port is `port`.
-pub fn advertised_text(advertised: &chronik_config::AdvertisedAddress, port: u16) -> String {
+pub(crate) fn advertised_text(advertised: &chronik_config::AdvertisedAddress, port: u16) -> String {
     ListenAddress { host: advertised.host.clone(), port: advertised.port.unwrap_or(port) }.to_string()
 }
 

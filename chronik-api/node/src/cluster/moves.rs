@@ -43,7 +43,7 @@ pub struct Moves {
     /// The partitions that are being reassigned, for any reason.
     pub moving: Vec<LogId>,
     /// Why moves cannot continue, with the remedies.
-    pub hindrances: Vec<String>,
+    pub blockers: Vec<String>,
 }
 
 impl Moves {
@@ -75,10 +75,10 @@ impl Moves {
         }
         if let Some((cluster, quorum)) = broker.cluster.as_ref().zip(quorum).filter(|_| image.has_moves()) {
             let mut image = image.clone();
-            image.set_obstacles(cluster.controller_client.obstacles());
+            image.set_demotion_reasons(cluster.controller_client.demotion_reasons());
             // Only the controller knows which disks are at their limit.
-            image.set_rooms(cluster.controller_client.rooms());
-            moves.hindrances = controller::hindrances(&image, &quorum.voters);
+            image.set_cluster_space(cluster.controller_client.cluster_space());
+            moves.blockers = controller::blockers(&image, &quorum.voters);
         }
         moves
     }
@@ -90,7 +90,7 @@ impl Moves {
             rebalance_steps_left: self.rebalance.left,
             growth_replicas_left: self.growth.left,
             partitions_moving: self.moving.len(),
-            hindrances: self.hindrances.len(),
+            blockers: self.blockers.len(),
         }
     }
 }

@@ -5,7 +5,7 @@ use super::{ClusterError, METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::{self, LOGS_DIRECTORY, LinkSetupError, Purpose};
 use chronik_cluster::quorum::disk::{Disk, DiskError, NoReserve};
 use chronik_cluster::quorum::opening;
-use chronik_cluster::quorum::recovery::{RecoveryError, Remains};
+use chronik_cluster::quorum::recovery::{LocalMetadata, RecoveryError};
 use chronik_config::{Config, Engine};
 use chronik_core::disks::DiskState;
 use chronik_core::ids::{LogId, NodeId};
@@ -17,7 +17,7 @@ use chronik_link::handshake::{Identity, Peer, Plane};
 use chronik_link::hub::Hub;
 use chronik_link::link::Frame;
 use chronik_link::session::{Owner, Session};
-use chronik_replicas::engines::notes;
+use chronik_replicas::engines::state_files;
 use chronik_runtime::Runtime;
 use chronik_runtime::clock::Clock;
 use futures_util::future::join_all;
@@ -38,7 +38,7 @@ pub enum RecoverError {
     #[error("its logs cannot be listed")]
     Logs(#[from] EngineError),
     #[error("its list of logs cannot be written")]
-    Note(#[source] std::io::Error),
+    StateFile(#[source] std::io::Error),
     #[error("{0}")]
     Disks(String),
 }
@@ -48,7 +48,7 @@ pub struct StoppedNode<'a> {
     config: &'a Config,
     runtime: Runtime,
     disk: Disk,
-    pub remains: Remains,
+    pub local_metadata: LocalMetadata,
     /// The logs of the built-in engine, on all disks that are online.
     segment_logs: BTreeSet<LogId>,
     /// The paths of the other disks, each with the reason.
@@ -68,7 +68,7 @@ impl<'a> StoppedNode<'a> {
         let runtime = Runtime::tokio_without_writes(Clock::start());
         let engine = Arc::new(metadata_engine(&directory, purpose).map_err(ClusterError::from)?);
         let (disk, start) = Disk::open(runtime.clone(), engine, Arc::new(NoReserve), NodeId(config.node.id)).await?;
-        let remains = Remains::of(start, &ClusterDefaults::default())?;
+        let local_metadata = LocalMetadata::of(start, &ClusterDefaults::default())?;
         let options = assemble::segment_options(config);
         let logs = assemble::segment_engine(config.node.data_dir.join(LOGS_DIRECTORY), options, Purpose::Trial);
         let mut segment_logs = BTreeSet::from_iter(logs.map_err(ClusterError::from)?.list().await?);
@@ -79,7 +79,7 @@ impl<'a> StoppedNode<'a> {
             }
             segment_logs.extend(further.logs);
         }
-        Ok(Self { config, runtime, disk, remains, segment_logs, offline_disks })
+        Ok(Self { config, runtime, disk, local_metadata, segment_logs, offline_disks })
     }
 
     /// What the node has of each partition of a topic. The logs of plug-ins are assumed to exist.
@@ -98,10 +98,10 @@ impl<'a> StoppedNode<'a> {
 
     /// The other nodes of this cluster that answer at the addresses that the metadata and the configuration name.
     pub async fn running_nodes(&self) -> Result<BTreeSet<NodeId>, ClusterError> {
-        let (config, node, id) = (self.config, NodeId(self.config.node.id), self.remains.image.id_among_nodes());
+        let (config, node, id) = (self.config, NodeId(self.config.node.id), self.local_metadata.image.id_among_nodes());
         let tls = NodeCertificates::of(config).and_then(|it| it.tls()).map_err(LinkSetupError::from)?;
-        let own = Identity::new(node, self.remains.directory_id, Plane::Raft, id.clone(), None);
-        let stored = self.remains.members.iter().map(|member| (member.node(), member.address().to_owned()));
+        let own = Identity::new(node, self.local_metadata.directory_id, Plane::Raft, id.clone(), None);
+        let stored = self.local_metadata.members.iter().map(|member| (member.node(), member.address().to_owned()));
         let configured = config.cluster.voters.0.iter().map(|voter| (NodeId(voter.node), voter.address.to_string()));
         let addresses: BTreeSet<_> = stored.chain(configured).filter(|(other, _)| *other != node).collect();
         // A firewall may let only some transports through.
@@ -118,10 +118,11 @@ impl<'a> StoppedNode<'a> {
     /// Makes the node a cluster of one, and returns its metadata.
     pub async fn recover(self) -> Result<Image, RecoverError> {
         // The operator has confirmed that missing logs are given up. The next start records the others again.
-        let notes = assemble::notes::NoteFiles(self.config.node.data_dir.clone());
-        notes::forget_created(&notes).map_err(RecoverError::Note)?;
+        let state_files = assemble::state_files::StateFileDirectory(self.config.node.data_dir.clone());
+        state_files::forget_created(&state_files).map_err(RecoverError::StateFile)?;
         let own = (NodeId(self.config.node.id), own_address(self.config));
-        let image = self.remains.recover(&self.runtime, &self.disk, own, &opening::settings(self.config)).await?;
+        let image =
+            self.local_metadata.recover(&self.runtime, &self.disk, own, &opening::settings(self.config)).await?;
         self.disk.close(false).await?;
         Ok(image)
     }

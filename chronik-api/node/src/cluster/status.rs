@@ -26,7 +26,7 @@ pub fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
     let status = Status { cluster_id, node: broker.node.0, mirrors, ..Status::default() };
     let (Some(cluster), Some(links)) = (&broker.cluster, links) else { return Status { alone: true, ..status } };
     let quorum = cluster.status.borrow().clone();
-    let obstacles = cluster.controller_client.obstacles();
+    let demotion_reasons = cluster.controller_client.demotion_reasons();
     let nodes = image.brokers().values().map(|known| Node {
         node: known.id.0,
         epoch: known.epoch.0,
@@ -35,7 +35,12 @@ pub fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
         drained: image.is_drained(known.id),
         rack: known.rack.clone(),
         failed_logs: image.failed_logs(known).count(),
-        obstacles: obstacles.brokers.get(&known.id).into_iter().flat_map(|texts| texts.values().cloned()).collect(),
+        obstacles: demotion_reasons
+            .brokers
+            .get(&known.id)
+            .into_iter()
+            .flat_map(|texts| texts.values().cloned())
+            .collect(),
     });
     let members = quorum.members.iter().map(|(member, is_voter)| {
         let progress = quorum.progress.iter().find(|progress| progress.id == member.id());
@@ -119,7 +124,7 @@ pub fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
         transport_rules: links.rules_by_plane(&image),
         links: Some(links.report(&image)),
         protocol_revision: PROTOCOL_REVISION,
-        cut_links: obstacles.cut_links.iter().map(|(one, other)| [one.0, other.0]).collect(),
+        cut_links: demotion_reasons.cut_links.iter().map(|(one, other)| [one.0, other.0]).collect(),
         partitions: image.partitions_count(),
         not_in_sync: behind.collect(),
         unreplicated_topics: unreplicated.clone().count(),

@@ -81,7 +81,7 @@ pub struct Admission {
     /// True while all connections are closed, so that clients ask other nodes.
     pub turns_away: tokio::sync::watch::Sender<bool>,
     /// Counts the connections that were closed at once, or had to wait.
-    pub hindered: AtomicUsize,
+    pub closed_or_delayed: AtomicUsize,
     pub probes: Probes,
 }
 
@@ -109,7 +109,7 @@ pub struct ListenerAdmission {
 
 /// An admitted connection. Its slot is released when this is dropped.
 #[derive(Debug)]
-pub struct Place {
+pub struct ConnectionSlot {
     admission: Arc<ListenerAdmission>,
     address: IpAddr,
 }
@@ -143,7 +143,7 @@ impl Admission {
             per_address_max: AtomicUsize::new(configured.per_address_max),
             by_address: Mutex::default(),
             turns_away: Default::default(),
-            hindered: AtomicUsize::new(0),
+            closed_or_delayed: AtomicUsize::new(0),
             probes: Probes::default(),
             quotas: Mutex::default(),
             accepted_by_address: UsageTable::default(),
@@ -185,7 +185,7 @@ impl ListenerAdmission {
     }
 
     /// Admits a connection, unless a limit is reached. It must wait for the returned time before it is served.
-    pub fn admit(self: &Arc<Self>, address: IpAddr) -> Result<(Place, Duration), TooMany> {
+    pub fn admit(self: &Arc<Self>, address: IpAddr) -> Result<(ConnectionSlot, Duration), TooMany> {
         let broker = &self.broker;
         broker.check_rate(address)?;
         // The lock also protects the two other counts from concurrent admissions.
@@ -207,11 +207,11 @@ impl ListenerAdmission {
         drop(by_address);
         let now = broker.now();
         let wait = broker.broker.wait(now).max(self.listener.wait(now));
-        Ok((Place { admission: self.clone(), address }, wait))
+        Ok((ConnectionSlot { admission: self.clone(), address }, wait))
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let ListenerAdmission { broker, listener } = &*self.admission;
         let mut by_address = lock(&broker.by_address);

@@ -1,6 +1,6 @@
 //! Accepts client connections, up to a limit, and completes their TLS handshakes.
 
-use super::admission::{Admission, ListenerAdmission, Place, TooMany};
+use super::admission::{Admission, ConnectionSlot, ListenerAdmission, TooMany};
 use crate::tls::refused::Refused;
 use crate::tls::{self, Acceptor};
 use chronik_cluster::sasl::user_connections::TooManyOfUser;
@@ -91,7 +91,7 @@ async fn accept<D: Dispatch>(
     let name: Arc<str> = name.as_str().into();
     let mut shutdown = shared.shutdown.clone();
     let held = Arc::new(Semaphore::new(HELD_MAX));
-    let count_hindered = || _ = shared.admission.hindered.fetch_add(1, Ordering::Relaxed);
+    let count_closed_or_delayed = || _ = shared.admission.closed_or_delayed.fetch_add(1, Ordering::Relaxed);
     loop {
         let accepted = tokio::select! {
             biased;
@@ -101,17 +101,17 @@ async fn accept<D: Dispatch>(
         // A socket on `[::]` reports a client of IPv4 as `::ffff:a.b.c.d`.
         match accepted.map(|(stream, peer)| (stream, SocketAddr::new(peer.ip().to_canonical(), peer.port()))) {
             Ok((stream, peer)) if *shared.admission.turns_away.borrow() => {
-                count_hindered();
+                count_closed_or_delayed();
                 shared.connections.add_refused(&name, peer, None, CUT_OFF);
                 // The drop then resets the connection. After a normal close, franz-go would assume that it lacks TLS, and fail
                 // its records. An error means that the connection has ended already.
                 let _ = stream.set_zero_linger();
             }
             Ok((stream, peer)) => match admission.admit(peer.ip()) {
-                Ok((place, wait)) => {
+                Ok((slot, wait)) => {
                     shared.metrics.connections_accepted.one();
                     if !wait.is_zero() {
-                        count_hindered();
+                        count_closed_or_delayed();
                         shared.metrics.throttled.connection.add(wait);
                         tokio::select! {
                             biased;
@@ -120,11 +120,11 @@ async fn accept<D: Dispatch>(
                         }
                     }
                     let number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
-                    let client = Client { number, peer, listener: name.clone(), place, http: http.clone() };
+                    let client = Client { number, peer, listener: name.clone(), slot, http: http.clone() };
                     tokio::spawn(serve(stream, client, tls.clone(), dispatcher.clone(), shared.clone()));
                 }
                 Err(reason) => {
-                    count_hindered();
+                    count_closed_or_delayed();
                     match reason {
                         TooMany::InAll(_) => shared.metrics.connections_refused_total_limit.one(),
                         TooMany::FromAddress(_) => shared.metrics.connections_refused_address_limit.one(),
@@ -163,7 +163,7 @@ struct Client {
     number: u64,
     peer: SocketAddr,
     listener: Arc<str>,
-    place: Place,
+    slot: ConnectionSlot,
     http: Option<Http>,
 }
 
@@ -174,7 +174,7 @@ fn serve<D: Dispatch>(
     dispatcher: impl FnOnce(SocketAddr, Arc<Identity>, u64) -> Result<D, TooManyOfUser> + Send,
     shared: Shared,
 ) -> impl Future<Output = ()> + Send {
-    let Client { number, peer, listener, place, http } = client;
+    let Client { number, peer, listener, slot, http } = client;
     async move {
         if let Err(failure) = socket.set_nodelay(true) {
             tracing::debug!(%peer, error = &failure as &dyn std::error::Error, "the connection broke at once");
@@ -234,7 +234,7 @@ fn serve<D: Dispatch>(
             }
         }
         metrics.connections.add(-1);
-        drop(place);
+        drop(slot);
         match &ended {
             Ended::ByClient | Ended::ShuttingDown | Ended::Revoked => {}
             Ended::Idle(_) => metrics.connections_idle.one(),

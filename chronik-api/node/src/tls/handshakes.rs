@@ -30,12 +30,12 @@ struct Unfinished {
 }
 
 /// Removes a handshake when it ends.
-struct Place<'a> {
+struct HandshakeSlot<'a> {
     all: &'a Handshakes,
     number: u64,
 }
 
-impl Drop for Place<'_> {
+impl Drop for HandshakeSlot<'_> {
     fn drop(&mut self) {
         self.all.lock().by_age.remove(&self.number);
     }
@@ -56,17 +56,17 @@ impl Handshakes {
         within: Duration,
         handshake: impl Future<Output = Result<T, Refused>>,
     ) -> Result<T, Refused> {
-        let (place, given_up) = self.begin();
+        let (slot, given_up) = self.begin();
         let done = tokio::select! {
             biased;
             done = tokio::time::timeout(within, handshake) => done.unwrap_or(Err(Refused::TimedOut(within))),
             _ = given_up => Err(Refused::GivenUp),
         };
-        drop(place);
+        drop(slot);
         done
     }
 
-    fn begin(&self) -> (Place<'_>, oneshot::Receiver<()>) {
+    fn begin(&self) -> (HandshakeSlot<'_>, oneshot::Receiver<()>) {
         let (end, given_up) = oneshot::channel();
         let mut unfinished = self.lock();
         if unfinished.by_age.len() >= self.unfinished_max {
@@ -75,7 +75,7 @@ impl Handshakes {
         let number = unfinished.next;
         unfinished.next += 1;
         unfinished.by_age.insert(number, end);
-        (Place { all: self, number }, given_up)
+        (HandshakeSlot { all: self, number }, given_up)
     }
 }
 

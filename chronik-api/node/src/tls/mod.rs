@@ -59,6 +59,6 @@ pub async fn expect_tls(socket: &TcpStream) -> Result<(), Refused> {
 }
 
 /// Whether a frame length is in fact the beginning of a TLS handshake: the record type, and a version from 3.0 to 3.4.
-pub fn is_handshake(frame_length: i32) -> bool {
+pub(crate) fn is_handshake(frame_length: i32) -> bool {
     matches!(frame_length.to_be_bytes(), [HANDSHAKE_RECORD, 3, 0..=4, _])
 }

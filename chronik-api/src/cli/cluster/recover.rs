@@ -56,7 +56,7 @@ pub(in crate::cli) fn before_start(config: &Config, confirm: Option<Uuid>) -> Re
     let runtime = runtime()?;
     if let Some(confirmed) = confirm {
         let directory = match runtime.block_on(StoppedNode::open(config, Purpose::Trial)) {
-            Ok(stopped) => Some(Uuid(stopped.remains.directory_id)),
+            Ok(stopped) => Some(Uuid(stopped.local_metadata.directory_id)),
             Err(RecoverError::Recovery(RecoveryError::Blank)) => None,
             Err(why) => return Err(failed(config, &why)),
         };
@@ -80,9 +80,9 @@ fn failed(config: &Config, why: &dyn Error) -> Failure {
 async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(), Failure> {
     let stopped = StoppedNode::open(config, Purpose::Trial).await.map_err(|why| failed(config, &why))?;
     let running = stopped.running_nodes().await.map_err(|why| failed(config, &why))?;
-    inventory::print(config, &stopped.remains.image, &Order::Recover { node: config.node.id }).await;
-    let (image, node) = (&stopped.remains.image, config.node.id);
-    let (directory, topics) = (Uuid(stopped.remains.directory_id), plan(&stopped));
+    inventory::print(config, &stopped.local_metadata.image, &Order::Recover { node: config.node.id }).await;
+    let (image, node) = (&stopped.local_metadata.image, config.node.id);
+    let (directory, topics) = (Uuid(stopped.local_metadata.directory_id), plan(&stopped));
     let running: Vec<i32> = running.iter().map(|node| node.0).collect();
     let still_run = format!(
         "Nodes of this cluster still run: {}. If they have a majority, start this node instead. Otherwise stop them, and \
@@ -151,7 +151,7 @@ async fn recover(config: &Config, confirm: Option<Uuid>, json: bool) -> Result<(
 }
 
 fn plan(stopped: &StoppedNode<'_>) -> Vec<TopicPlan> {
-    let topics = stopped.remains.image.topics().map(|topic| {
+    let topics = stopped.local_metadata.image.topics().map(|topic| {
         let holdings = stopped.holdings(topic);
         let those = |wanted| (0..holdings.len()).filter(|number| holdings[*number] == wanted).collect();
         let [complete, behind, absent] = [Holding::Complete, Holding::Behind, Holding::Absent].map(those);

@@ -89,7 +89,7 @@ fn log_of(args: &DumpArgs, dir: Option<&Path>) -> Result<LogId, Failure> {
         Some(name) => name.clone(),
         None => dir.and_then(Path::file_name).map(|name| name.to_string_lossy().into_owned()).unwrap_or_default(),
     };
-    chronik_core::wal::remains::Name::parse(&name).map_or_else(|| parse_log(&name), |remains| Ok(remains.log))
+    chronik_core::wal::quarantine::Name::parse(&name).map_or_else(|| parse_log(&name), |quarantine| Ok(quarantine.log))
 }
 
 fn parse_log(name: &str) -> Result<LogId, Failure> {

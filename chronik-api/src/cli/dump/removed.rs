@@ -9,9 +9,9 @@ use chronik_commands::output;
 use chronik_core::batch::Batch;
 use chronik_core::partition::removed::{self, DIRECTORY, HEADER_BYTES, InvalidFile, RemovedRange};
 use chronik_core::repair::in_words;
-use chronik_core::wal::remains::{Name, Summary};
+use chronik_core::wal::quarantine::{Name, Summary};
 use chronik_node::assemble::LOGS_DIRECTORY;
-use chronik_storage_segment::summarize_remains;
+use chronik_storage_segment::summarize_quarantined;
 use clap::Args;
 use serde_json::json;
 use std::fs;
@@ -121,7 +121,7 @@ fn is_folder(path: &Path) -> bool {
 }
 
 /// The folders of quarantined logs at this path in order, of all logs or of one. `None` if the path is something else.
-fn remains_at(path: &Path, log: Option<&str>) -> Result<Option<Vec<PathBuf>>, Failure> {
+fn quarantined_at(path: &Path, log: Option<&str>) -> Result<Option<Vec<PathBuf>>, Failure> {
     let named = |path: PathBuf| Some((Name::parse(path.file_name()?.to_str()?)?, path)).filter(|(_, it)| is_folder(it));
     let mut folders = Vec::from_iter(named(path.to_owned()));
     if path.ends_with(LOGS_DIRECTORY) {
@@ -139,7 +139,7 @@ fn remains_at(path: &Path, log: Option<&str>) -> Result<Option<Vec<PathBuf>>, Fa
     }
     folders.sort();
     for (name, folder) in &folders {
-        let offsets = match summarize_remains(folder.parent().unwrap_or(path), *name) {
+        let offsets = match summarize_quarantined(folder.parent().unwrap_or(path), *name) {
             Ok(Summary { last_epoch: None, has_unknown_end: false, .. }) => "no records".to_owned(),
             Ok(Summary { last_epoch: None, .. }) | Err(_) => "unknown offsets".to_owned(),
             Ok(Summary { offsets, has_unknown_end: true, .. }) => in_words(&[offsets]) + ", and an unknown end",
@@ -152,7 +152,7 @@ fn remains_at(path: &Path, log: Option<&str>) -> Result<Option<Vec<PathBuf>>, Fa
 
 /// It needs no free space, and the node may run.
 pub(super) fn discard(args: &DiscardArgs) -> Result<(), Failure> {
-    let paths = match remains_at(&args.path, args.log.as_deref())? {
+    let paths = match quarantined_at(&args.path, args.log.as_deref())? {
         Some(folders) => Some(folders),
         None => files_at(&args.path, args.log.as_deref())?.map(|files| files.into_iter().map(|(_, it)| it).collect()),
     };
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_with_the_name_of_remains_is_not_followed() {
+    fn a_link_with_the_name_of_a_quarantined_log_is_not_followed() {
         let directory = tempfile::tempdir().expect("a directory");
         let segment = directory.path().join("serving/0.log");
         fs::create_dir(directory.path().join("serving")).expect("created");

@@ -160,11 +160,11 @@ fn a_marker_is_printed_with_its_outcome() {
 #[test]
 fn removed_records_are_printed_and_discarded_by_log() {
     use chronik_core::partition::removed::{DIRECTORY, RemovedRange, encode};
-    use chronik_node::assemble::notes::NoteFiles;
+    use chronik_node::assemble::state_files::StateFileDirectory;
     use chronik_replicas::engines::removed_files::RemovedFiles;
 
     let data = tempfile::tempdir().expect("a temporary directory");
-    let files = NoteFiles(data.path().to_owned());
+    let files = StateFileDirectory(data.path().to_owned());
     let path = data.path().join(DIRECTORY);
     assert_eq!(files.list().expect("listed"), []);
     let mut builder = Builder::new(Timestamp(1));

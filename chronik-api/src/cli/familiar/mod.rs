@@ -116,8 +116,8 @@ fn for_option(command: &Command, words: &str, option: &str) -> Option<String> {
         if commands.is_empty() { connects } else { commands.iter().any(|it| words.starts_with(it)) }
     };
     let row = OPTIONS.iter().find(|row| row.other.contains(&option) && applies(row.commands))?;
-    let place = if words.is_empty() { ", behind the command" } else { "" };
-    Some(format!("instead of `{option}`: {}{place}", row.own))
+    let hint = if words.is_empty() { ", behind the command" } else { "" };
+    Some(format!("instead of `{option}`: {}{hint}", row.own))
 }
 
 #[cfg(test)]

@@ -4,8 +4,7 @@
 //! Each rule is checked in a separate process of this program ([`chronik_plugin_check`]). The hidden last argument
 //! tells that process what to do.
 
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_commands::output::{self, Table};
 use chronik_core::wal::Survives;
 use chronik_plugin_check::kinds::{Kind, kinds};

@@ -3,15 +3,13 @@
 use super::{Reports, reports};
 use crate::cli::{ConfigArgs, runtime};
 use crate::config::Config;
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_backup::bucket::Adoption;
 use chronik_backup::some_of;
 use chronik_cluster::remote::RemoteError;
-use chronik_commands::ClientArgs;
 use chronik_commands::announce::{DryRun, inventory};
 use chronik_commands::follow::follow;
-use chronik_commands::output;
+use chronik_commands::{ClientArgs, output};
 use chronik_core::metadata::controller::forecast::Order;
 use chronik_core::metadata::ownership::Claim;
 use chronik_core::remote::keys::Name;

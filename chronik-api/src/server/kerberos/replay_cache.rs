@@ -3,7 +3,7 @@
 //! The library opens the file by its path at each login, and creates an empty one if it is gone. It would then accept all
 //! earlier logins again. So the node keeps the file open, and restores it from there.
 //!
-//! **Invariant:** only a file that begins with [`MARK`] is written. A new file gets its name after it has this prefix,
+//! **Invariant:** only a file that begins with [`MAGIC`] is written. A new file gets its name after it has this prefix,
 //! so a crash leaves none without it. The only other file that is touched is one that the library has just created: it
 //! is removed.
 
@@ -29,7 +29,7 @@ const NEW_FILE_BYTES_MAX: u64 = 16 << 10;
 /// How old the logins in a file that the library has just created can be. It allows for a slow disk.
 const NEW_LOGIN_SECONDS_MAX: u32 = 300;
 /// The first half of the seed, which the library never changes. The other half is random.
-const MARK: [u8; 8] = *b"chronikR";
+const MAGIC: [u8; 8] = *b"chronikR";
 
 /// The device and the inode of a file.
 type FileId = (u64, u64);
@@ -73,7 +73,7 @@ impl ReplayCache {
             return Err(io::Error::other("it was deleted or replaced during the login"));
         }
         // The library gives an emptied file a seed of its own.
-        kept.as_ref().map_or(Ok(()), check_mark)?;
+        kept.as_ref().map_or(Ok(()), check_magic)?;
         Ok(checked)
     }
 
@@ -83,14 +83,14 @@ impl ReplayCache {
         if let Some(file) = kept.as_ref() {
             let own = id(&file.metadata()?);
             if id_at(path) == Some(own) {
-                return check_mark(file).map(|()| own);
+                return check_magic(file).map(|()| own);
             }
         } else if let Some(directory) = path.parent() {
             fs::create_dir_all(directory)?;
         }
         let existing = open_existing(path)?;
         // A file that was emptied or overwritten has no logins to restore.
-        let lost = kept.as_mut().map(content_of).transpose()?.filter(|content| content.starts_with(&MARK));
+        let lost = kept.as_mut().map(content_of).transpose()?.filter(|content| content.starts_with(&MAGIC));
         let file = match (existing, &lost) {
             (Some(file), None) => file,
             (Some(file), Some(content)) => {
@@ -99,7 +99,7 @@ impl ReplayCache {
                 file
             }
             (None, Some(content)) => create_with(path, content)?,
-            (None, None) => create_with(path, &[MARK, random()?].concat())?,
+            (None, None) => create_with(path, &[MAGIC, random()?].concat())?,
         };
         if lost.is_some() {
             tracing::warn!(path = %path.display(), "the Kerberos replay cache was deleted or replaced, and is restored");
@@ -138,14 +138,14 @@ pub fn open_existing(path: &Path) -> io::Result<Option<File>> {
         return Err(io::Error::other("it is no regular file"));
     }
     let file = File::options().read(true).write(true).open(path)?;
-    check_mark(&file)?;
+    check_magic(&file)?;
     Ok(Some(file))
 }
 
-fn check_mark(file: &File) -> io::Result<()> {
-    let mut first = [0; MARK.len()];
+fn check_magic(file: &File) -> io::Result<()> {
+    let mut first = [0; MAGIC.len()];
     match file.read_exact_at(&mut first, 0) {
-        Ok(()) if first == MARK => Ok(()),
+        Ok(()) if first == MAGIC => Ok(()),
         Err(why) if why.kind() != io::ErrorKind::UnexpectedEof => Err(why),
         _ => Err(io::Error::other("it exists and is no replay cache of chronik, so it is left unchanged")),
     }
@@ -160,15 +160,15 @@ fn is_new_file_of_library(path: &Path) -> io::Result<bool> {
         return Ok(false);
     }
     let content = fs::read(path)?;
-    if content.starts_with(&MARK) {
+    if content.starts_with(&MAGIC) {
         return Ok(false);
     }
-    let (places, rest) = content.get(SEED_BYTES..).unwrap_or_default().as_chunks::<LOGIN_BYTES>();
+    let (slots, rest) = content.get(SEED_BYTES..).unwrap_or_default().as_chunks::<LOGIN_BYTES>();
     let now = seconds_now();
     let is_recent =
         |&[.., a, b, c, d]: &[u8; LOGIN_BYTES]| u32::from_be_bytes([a, b, c, d]).abs_diff(now) <= NEW_LOGIN_SECONDS_MAX;
-    let has_only_logins = places.iter().all(|place| *place == [0; LOGIN_BYTES] || is_recent(place));
-    Ok(content.is_empty() || (rest.is_empty() && has_only_logins && places.last().is_some_and(is_recent)))
+    let has_only_logins = slots.iter().all(|slot| *slot == [0; LOGIN_BYTES] || is_recent(slot));
+    Ok(content.is_empty() || (rest.is_empty() && has_only_logins && slots.last().is_some_and(is_recent)))
 }
 
 /// The time as the library stores it.
@@ -176,8 +176,8 @@ fn seconds_now() -> u32 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as u32
 }
 
-fn random() -> io::Result<[u8; SEED_BYTES - MARK.len()]> {
-    let mut bytes = [0; SEED_BYTES - MARK.len()];
+fn random() -> io::Result<[u8; SEED_BYTES - MAGIC.len()]> {
+    let mut bytes = [0; SEED_BYTES - MAGIC.len()];
     getrandom::fill(&mut bytes).map_err(|why| io::Error::other(why.to_string()))?;
     Ok(bytes)
 }
@@ -199,13 +199,13 @@ fn create_with(path: &Path, content: &[u8]) -> io::Result<File> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{:016x}", u64::from_be_bytes(random()?)));
     let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(&temporary)?;
-    let placed = file.write_all_at(content, 0).and_then(|()| file.sync_data()).and_then(|()| {
+    let installed = file.write_all_at(content, 0).and_then(|()| file.sync_data()).and_then(|()| {
         // A rename would replace a file that has appeared meanwhile. Some file systems have no hard links.
         fs::hard_link(&temporary, path)
             .or_else(|why| if path.is_symlink() || path.exists() { Err(why) } else { fs::rename(&temporary, path) })
     });
     let _ = fs::remove_file(&temporary);
-    placed.map(|()| file)
+    installed.map(|()| file)
 }
 
 /// Allocates the space, and keeps the logins of an earlier run.
@@ -223,8 +223,8 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     /// A short replay cache.
-    fn marked(byte: u8) -> Vec<u8> {
-        [&MARK[..], &[byte; 92][..]].concat()
+    fn with_magic(byte: u8) -> Vec<u8> {
+        [&MAGIC[..], &[byte; 92][..]].concat()
     }
 
     #[test]
@@ -235,21 +235,21 @@ mod tests {
         create();
         let metadata = fs::metadata(&path).expect("it exists");
         assert_eq!((metadata.len(), metadata.mode() & 0o777), (RESERVED_BYTES, 0o600));
-        assert_ne!(fs::read(&path).expect("it exists")[MARK.len()..SEED_BYTES], [0; 8]);
+        assert_ne!(fs::read(&path).expect("it exists")[MAGIC.len()..SEED_BYTES], [0; 8]);
         assert_eq!(fs::read_dir(home.path().join("new")).expect("it exists").count(), 1);
         // A short file, as on a disk that was full.
-        fs::write(&path, marked(7)).expect("written");
+        fs::write(&path, with_magic(7)).expect("written");
         create();
         let content = fs::read(&path).expect("it exists");
         assert_eq!(content.len() as u64, RESERVED_BYTES);
-        assert!(content.starts_with(&marked(7)) && content[100] == 0);
+        assert!(content.starts_with(&with_magic(7)) && content[100] == 0);
     }
 
     #[test]
     fn a_deleted_or_replaced_replay_cache_is_restored_before_the_next_login() {
         let home = tempfile::tempdir().expect("a directory");
         let (path, other) = (home.path().join("cache"), home.path().join("other"));
-        fs::write(&path, marked(7)).expect("written");
+        fs::write(&path, with_magic(7)).expect("written");
         let cache = ReplayCache::default();
         cache.create(&path).expect("it opens");
         let content = fs::read(&path).expect("it exists");
@@ -258,7 +258,7 @@ mod tests {
 
         fs::remove_file(&path).expect("removed");
         assert!(is_restored());
-        fs::write(&other, marked(9)).expect("written");
+        fs::write(&other, with_magic(9)).expect("written");
         fs::rename(&other, &path).expect("replaced");
         assert!(is_restored());
 
@@ -271,7 +271,7 @@ mod tests {
     fn only_the_librarys_own_file_is_removed_after_a_deletion_during_a_login() {
         let home = tempfile::tempdir().expect("a directory");
         let path = home.path().join("cache");
-        fs::write(&path, marked(7)).expect("written");
+        fs::write(&path, with_magic(7)).expect("written");
         let cache = ReplayCache::default();
         cache.create(&path).expect("it opens");
         let with_login =
@@ -294,7 +294,7 @@ mod tests {
                 assert_eq!(fs::read(&path).expect("it exists"), content);
                 fs::remove_file(&path).and_then(|()| cache.check(&path)).expect("restored");
             }
-            assert!(fs::read(&path).expect("it exists").starts_with(&marked(7)));
+            assert!(fs::read(&path).expect("it exists").starts_with(&with_magic(7)));
         }
     }
 

@@ -3,7 +3,7 @@
 mod buckets;
 mod expiry;
 
-use super::requests::{EARLIEST_LOCAL, LATEST, LATEST_TIERED, Place, Producer};
+use super::requests::{EARLIEST_LOCAL, LATEST, LATEST_TIERED, Producer, TopicPartition};
 use super::site::{Site, ensure, files, until};
 use crate::broker::unpack;
 use serde_json::{Value, json};
@@ -17,21 +17,21 @@ use std::process::Command;
 const FORMAT_1: &[u8] = include_bytes!("backup_format_1.zst");
 /// The directory `backup` at the end of [`transactions_whose_markers_are_lost_keep_their_outcomes`].
 pub(super) const FORMAT_2: &[u8] = include_bytes!("backup_format_2.zst");
-const T: Place<'static> = ("t", 0);
+const T: TopicPartition<'static> = ("t", 0);
 const TIERED: &str = "topic create t --config remote.storage.enable=true";
 /// A batch of this size fills a segment.
 const LARGE: usize = 900;
 
-fn write(site: &Site, place: Place<'_>, values: Range<u64>) {
-    write_with(&mut Producer::new(site, None), site, place, values);
+fn write(site: &Site, target: TopicPartition<'_>, values: Range<u64>) {
+    write_with(&mut Producer::new(site, None), site, target, values);
 }
 
-fn write_with(producer: &mut Producer, site: &Site, place: Place<'_>, values: Range<u64>) {
-    values.for_each(|value| drop(producer.write(site, place, &[(0, Some(value))], LARGE)));
+fn write_with(producer: &mut Producer, site: &Site, target: TopicPartition<'_>, values: Range<u64>) {
+    values.for_each(|value| drop(producer.write(site, target, &[(0, Some(value))], LARGE)));
 }
 
-fn values(site: &Site, place: Place<'_>) -> Vec<u64> {
-    site.read(place, site.offset(place, LATEST)).iter().filter_map(|record| record.value).collect()
+fn values(site: &Site, target: TopicPartition<'_>) -> Vec<u64> {
+    site.read(target, site.offset(target, LATEST)).iter().filter_map(|record| record.value).collect()
 }
 
 fn until_offset(site: &Site, time: i64, least: i64) {

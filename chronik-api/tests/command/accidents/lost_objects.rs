@@ -12,19 +12,19 @@ use std::time::Duration;
 
 #[test]
 fn a_follower_that_is_behind_keeps_the_records_of_a_lost_object_aside() {
-    let (mut site, place) = (Site::started(), ("t", 0));
+    let (mut site, target) = (Site::started(), ("t", 0));
     site.grow();
     site.admin(&format!("topic create t --partitions 1 --replication-factor 3 --config {TIERED}"));
     let write = |site: &Site| {
         let mut producer = Producer::new(site, None);
         // Each batch fills a segment.
-        (0..3).for_each(|value| drop(producer.write(site, place, &[(0, Some(value))], 900)));
+        (0..3).for_each(|value| drop(producer.write(site, target, &[(0, Some(value))], 900)));
     };
     write(&site);
     site.kill(3);
     write(&site);
     site.admin("topic configure t local.retention.bytes=0");
-    until(|| ensure(site.offset(place, EARLIEST_LOCAL) == site.offset(place, LATEST), || "not trimmed".into()));
+    until(|| ensure(site.offset(target, EARLIEST_LOCAL) == site.offset(target, LATEST), || "not trimmed".into()));
     let second =
         files(&site.path("store")).into_iter().filter(|path| path.to_string_lossy().contains("/records/")).nth(1);
     fs::remove_file(second.expect("six objects")).expect("removed");
@@ -39,15 +39,15 @@ fn a_follower_that_is_behind_keeps_the_records_of_a_lost_object_aside() {
 
 /// Node 3 is down, and has the only copy of offset 1 of topic `t`.
 fn with_last_copy_away() -> Site {
-    let (mut site, place) = (Site::started(), ("t", 0));
+    let (mut site, target) = (Site::started(), ("t", 0));
     site.grow();
     site.admin(&format!("topic create t --partitions 1 --replication-factor 3 --config {TIERED}"));
     site.admin("topic configure t local.retention.bytes=-2 min.insync.replicas=3");
     let mut producer = Producer::new(&site, None);
-    (0..3).for_each(|value| drop(producer.write(&site, place, &[(0, Some(value))], 900)));
+    (0..3).for_each(|value| drop(producer.write(&site, target, &[(0, Some(value))], 900)));
     site.kill(3);
     site.admin("topic configure t local.retention.bytes=0 min.insync.replicas=2");
-    until(|| ensure(site.offset(place, EARLIEST_LOCAL) == 3, || "not trimmed".into()));
+    until(|| ensure(site.offset(target, EARLIEST_LOCAL) == 3, || "not trimmed".into()));
     let second =
         files(&site.path("store")).into_iter().filter(|path| path.to_string_lossy().contains("/records/")).nth(1);
     fs::remove_file(second.expect("three objects")).expect("removed");
@@ -65,14 +65,14 @@ fn with_missed_trim() -> Site {
     site
 }
 
-fn until_remains_are_reported(site: &Site) {
+fn until_quarantine_is_reported(site: &Site) {
     until(|| {
         let (_, out, err) = site.try_run("cluster status");
         let said = out + &err;
         ensure(said.contains("data-3/logs/") && said.contains("chronik log discard"), || said)
     });
-    let is_remains = |path: &PathBuf| path.parent().is_some_and(|it| it.to_string_lossy().ends_with(".damaged"));
-    let segment = files(&site.path("data-3/logs")).into_iter().find(is_remains).expect("remains");
+    let is_quarantined = |path: &PathBuf| path.parent().is_some_and(|it| it.to_string_lossy().ends_with(".damaged"));
+    let segment = files(&site.path("data-3/logs")).into_iter().find(is_quarantined).expect("remains");
     let folder = segment.parent().expect("a folder").display();
     let dump = site.run(&format!("log dump {folder} --from 1 --max-batches 1 --json"));
     let batch: Value = serde_json::from_str(&dump).expect("one batch");
@@ -80,31 +80,31 @@ fn until_remains_are_reported(site: &Site) {
 }
 
 #[test]
-fn a_removed_follower_keeps_the_last_copy_as_remains() {
+fn a_removed_follower_quarantines_the_last_copy() {
     let site = with_missed_trim();
     site.reassign(("t", 0), &[1, 2]);
-    until_remains_are_reported(&site);
+    until_quarantine_is_reported(&site);
 }
 
 #[test]
-fn a_follower_that_is_removed_while_it_is_away_keeps_the_last_copy_as_remains() {
+fn a_follower_that_is_removed_while_it_is_away_quarantines_the_last_copy() {
     let mut site = with_last_copy_away();
     site.reassign(("t", 0), &[1, 2]);
     until(|| ensure(site.topics()["t"].partitions[0].replica_nodes.len() == 2, || "not removed".into()));
     site.start(&[3], &[]);
-    until_remains_are_reported(&site);
+    until_quarantine_is_reported(&site);
 }
 
 #[test]
 fn a_follower_that_was_away_keeps_the_last_copy_and_uploads_it_when_it_leads() {
-    let (site, place) = (with_missed_trim(), ("t", 0));
-    site.reassign(place, &[3, 1, 2]);
+    let (site, target) = (with_missed_trim(), ("t", 0));
+    site.reassign(target, &[3, 1, 2]);
     until(|| {
         site.ask(1, 1, &ElectLeadersRequest { topic_partitions: None, ..Default::default() })?;
         ensure(site.topics()["t"].partitions[0].leader_id == 3, || "node 3 does not lead".into())
     });
-    until(|| ensure(site.offset(place, EARLIEST_LOCAL) == 3, || "not trimmed".into()));
-    assert_eq!(site.read(place, 3).len(), 3);
+    until(|| ensure(site.offset(target, EARLIEST_LOCAL) == 3, || "not trimmed".into()));
+    assert_eq!(site.read(target, 3).len(), 3);
     let soon = Wait::at_most(Duration::from_secs(45)).pause_ms(200);
     soon.until("the status has no failure", || site.try_run("remote status t").0 == Some(0));
 }

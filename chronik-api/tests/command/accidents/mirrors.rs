@@ -115,14 +115,14 @@ impl Sequence {
             let producer = Producer::new(&source.site, is_transactional.then_some("source"));
             (producer, self.rng.index(source.kind.partitions) as i32)
         });
-        let (place, mut offsets) = ((source.kind.name, partition), Vec::new());
+        let (target, mut offsets) = ((source.kind.name, partition), Vec::new());
         for (pairs, bytes) in batches {
-            for record in producer.write(&source.site, place, &pairs, bytes) {
+            for record in producer.write(&source.site, target, &pairs, bytes) {
                 offsets.push(record.offset);
                 source.partitions[partition as usize].records.push((record, is_transactional.then_some(WRITER)));
             }
         }
-        let mut said = format!("write {place:?} {offsets:?} at the source");
+        let mut said = format!("write {target:?} {offsets:?} at the source");
         if is_transactional {
             source.open = Some((producer, partition));
             said += if ends { if commits { ", commit" } else { ", abort" } } else { ", stays open" };

@@ -1,6 +1,6 @@
 //! What consumers must get: the committed records of each partition, the offset of a group, and the schemas.
 
-use super::requests::{EARLIEST, Place, Record};
+use super::requests::{EARLIEST, Record, TopicPartition};
 use super::schemas::Versions;
 use super::site::{Site, ensure, until};
 use chronik_core::partition::mirrored::State;
@@ -112,13 +112,13 @@ pub fn table(records: &[Record]) -> BTreeMap<u8, u64> {
 }
 
 impl Model {
-    pub fn places(&self, is_wanted: impl Fn(&Kind, &Partition) -> bool) -> Vec<Place<'static>> {
+    pub fn targets(&self, is_wanted: impl Fn(&Kind, &Partition) -> bool) -> Vec<TopicPartition<'static>> {
         let all =
             self.topics.values().flat_map(|topic| (0..).zip(&topic.partitions).map(|(at, it)| (topic.kind, at, it)));
         all.filter(|(kind, _, it)| is_wanted(kind, it)).map(|(kind, at, _)| (kind.name, at)).collect()
     }
 
-    pub fn at(&mut self, (topic, partition): Place<'_>) -> &mut Partition {
+    pub fn at(&mut self, (topic, partition): TopicPartition<'_>) -> &mut Partition {
         &mut self.topics.get_mut(topic).expect("it exists").partitions[partition as usize]
     }
 
@@ -128,19 +128,19 @@ impl Model {
             let names: Vec<_> = site.topics().into_iter().filter(|(_, it)| !it.is_internal).map(|it| it.0).collect();
             ensure(names.iter().eq(self.topics.keys()), || format!("the topics are {names:?}"))
         });
-        for place in self.places(|_, _| true) {
-            let topic = &self.topics[place.0];
-            let partition = &topic.partitions[place.1 as usize];
-            assert_eq!(site.offset(place, EARLIEST), partition.start, "the start of {place:?}");
+        for target in self.targets(|_, _| true) {
+            let topic = &self.topics[target.0];
+            let partition = &topic.partitions[target.1 as usize];
+            assert_eq!(site.offset(target, EARLIEST), partition.start, "the start of {target:?}");
             let expected = partition.readable();
-            let found = site.read(place, expected.last().map_or(0, |last| last.offset + 1));
+            let found = site.read(target, expected.last().map_or(0, |last| last.offset + 1));
             if topic.kind.is_compacted() {
                 let kept: Vec<_> = expected.iter().filter(|record| found.contains(record)).copied().collect();
-                assert_eq!((&found, table(&found)), (&kept, table(&expected)), "{place:?} after {expected:?}");
+                assert_eq!((&found, table(&found)), (&kept, table(&expected)), "{target:?} after {expected:?}");
             } else {
-                assert_eq!(found, expected, "the records of {place:?}");
+                assert_eq!(found, expected, "the records of {target:?}");
             }
-            assert_eq!(site.committed_offset(place), partition.group_offset.unwrap_or(-1), "the group in {place:?}");
+            assert_eq!(site.committed_offset(target), partition.group_offset.unwrap_or(-1), "the group in {target:?}");
         }
         self.schemas.compare(site);
         self.compare_mirrors(site);

@@ -20,7 +20,7 @@ pub const EARLIEST_LOCAL: i64 = -4;
 pub const LATEST_TIERED: i64 = -5;
 
 /// A topic and the number of a partition.
-pub type Place<'a> = (&'a str, i32);
+pub type TopicPartition<'a> = (&'a str, i32);
 
 /// The value is a number, which is padded with spaces to its size. A record without one deletes its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,7 +82,7 @@ impl Site {
         })
     }
 
-    fn leader(&self, (topic, partition): Place<'_>) -> Result<i32, String> {
+    fn leader(&self, (topic, partition): TopicPartition<'_>) -> Result<i32, String> {
         let topics = self.topics_at(self.nodes()[0])?;
         let found = topics.get(topic).and_then(|topic| topic.partitions.get(partition as usize));
         found
@@ -97,37 +97,37 @@ impl Site {
         check(found.error_code, "finding a coordinator").map(|()| found.node_id)
     }
 
-    pub fn offset(&self, place: Place<'_>, timestamp: i64) -> i64 {
+    pub fn offset(&self, target: TopicPartition<'_>, timestamp: i64) -> i64 {
         use list_offsets::*;
-        let partitions = vec![ListOffsetsPartition { partition_index: place.1, timestamp, ..Default::default() }];
-        let topics = vec![ListOffsetsTopic { name: place.0.into(), partitions }];
+        let partitions = vec![ListOffsetsPartition { partition_index: target.1, timestamp, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: target.0.into(), partitions }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
         until(|| {
-            let found = self.ask(self.leader(place)?, 11, &request)?.topics.remove(0).partitions.remove(0);
-            check(found.error_code, &format!("listing an offset of {place:?}")).map(|()| found.offset)
+            let found = self.ask(self.leader(target)?, 11, &request)?.topics.remove(0).partitions.remove(0);
+            check(found.error_code, &format!("listing an offset of {target:?}")).map(|()| found.offset)
         })
     }
 
     /// What a consumer of committed records gets. The last stable offset must reach `upto`.
-    pub fn read(&self, place: Place<'_>, upto: i64) -> Vec<Record> {
+    pub fn read(&self, target: TopicPartition<'_>, upto: i64) -> Vec<Record> {
         use fetch::*;
-        let (mut records, mut from) = (Vec::new(), self.offset(place, EARLIEST));
+        let (mut records, mut from) = (Vec::new(), self.offset(target, EARLIEST));
         loop {
             let wanted = FetchPartition {
-                partition: place.1,
+                partition: target.1,
                 fetch_offset: from,
                 partition_max_bytes: 1 << 20,
                 ..Default::default()
             };
-            let topics = vec![FetchTopic { topic: place.0.into(), partitions: vec![wanted], ..Default::default() }];
+            let topics = vec![FetchTopic { topic: target.0.into(), partitions: vec![wanted], ..Default::default() }];
             let request = FetchRequest { isolation_level: 1, topics, ..Default::default() };
             let (mut bytes, aborted) = until(|| {
                 let data =
-                    self.ask(self.leader(place)?, NAMED_FETCH, &request)?.responses.remove(0).partitions.remove(0);
-                check(data.error_code, &format!("reading {place:?} at {from}"))?;
+                    self.ask(self.leader(target)?, NAMED_FETCH, &request)?.responses.remove(0).partitions.remove(0);
+                check(data.error_code, &format!("reading {target:?} at {from}"))?;
                 let (bytes, stable) = (data.records.unwrap_or_default().to_bytes(), data.last_stable_offset);
-                ensure(stable >= upto, || format!("{place:?} is stable up to {stable} instead of {upto}"))?;
-                ensure(!bytes.is_empty() || from >= stable, || format!("{place:?} has no batch at {from}"))?;
+                ensure(stable >= upto, || format!("{target:?} is stable up to {stable} instead of {upto}"))?;
+                ensure(!bytes.is_empty() || from >= stable, || format!("{target:?} has no batch at {from}"))?;
                 Ok((bytes, data.aborted_transactions.unwrap_or_default()))
             });
             if bytes.is_empty() {
@@ -136,7 +136,7 @@ impl Site {
             // The offset of the last abort marker of each producer in this response.
             let mut ended = BTreeMap::new();
             while let Ok(batch) = Batch::split_from(&mut bytes) {
-                assert!(batch.is_intact(), "{place:?}: {:?}", batch.header);
+                assert!(batch.is_intact(), "{target:?}: {:?}", batch.header);
                 let (attributes, producer, base) =
                     (batch.header.attributes, batch.header.producer_id.0, batch.header.base_offset.0);
                 if EndMarker::of(&batch).is_some_and(|marker| !marker.commits) {
@@ -159,7 +159,7 @@ impl Site {
     }
 
     /// Waits until the sealed segments of a partition are uploaded. It must have no open transaction.
-    pub fn until_uploaded(&self, (topic, partition): Place<'_>) {
+    pub fn until_uploaded(&self, (topic, partition): TopicPartition<'_>) {
         until(|| {
             let (_, printed, why) = self.try_run(&format!("remote status {topic} --json"));
             let status: Value = serde_json::from_str(&printed).map_err(|_| why)?;
@@ -168,9 +168,9 @@ impl Site {
         });
     }
 
-    pub fn commit_offset(&self, place: Place<'_>, committed_offset: i64, note: &str) {
+    pub fn commit_offset(&self, target: TopicPartition<'_>, committed_offset: i64, note: &str) {
         use offset_commit::*;
-        let (partition_index, committed_metadata) = (place.1, Some(note.into()));
+        let (partition_index, committed_metadata) = (target.1, Some(note.into()));
         let partition = OffsetCommitRequestPartition {
             partition_index,
             committed_offset,
@@ -178,7 +178,7 @@ impl Site {
             ..Default::default()
         };
         let topics =
-            vec![OffsetCommitRequestTopic { name: place.0.into(), partitions: vec![partition], ..Default::default() }];
+            vec![OffsetCommitRequestTopic { name: target.0.into(), partitions: vec![partition], ..Default::default() }];
         let request = OffsetCommitRequest { group_id: GROUP.into(), topics, ..Default::default() };
         until(|| {
             let answer = self.ask(self.coordinator(0, GROUP)?, 8, &request)?;
@@ -187,9 +187,9 @@ impl Site {
     }
 
     /// The offset of the group; −1 if it has none.
-    pub fn committed_offset(&self, place: Place<'_>) -> i64 {
+    pub fn committed_offset(&self, target: TopicPartition<'_>) -> i64 {
         use offset_fetch::*;
-        let topics = Some(vec![OffsetFetchRequestTopic { name: place.0.into(), partition_indexes: vec![place.1] }]);
+        let topics = Some(vec![OffsetFetchRequestTopic { name: target.0.into(), partition_indexes: vec![target.1] }]);
         let request = OffsetFetchRequest { group_id: GROUP.into(), topics, require_stable: true, ..Default::default() };
         until(|| {
             let answer = self.ask(self.coordinator(0, GROUP)?, 7, &request)?;
@@ -200,10 +200,10 @@ impl Site {
     }
 
     /// Moves a partition to these nodes, and waits for that.
-    pub fn reassign(&self, place: Place<'_>, nodes: &[i32]) {
+    pub fn reassign(&self, target: TopicPartition<'_>, nodes: &[i32]) {
         use alter_partition_reassignments::*;
-        let partitions = vec![ReassignablePartition { partition_index: place.1, replicas: Some(nodes.to_vec()) }];
-        let topics = vec![ReassignableTopic { name: place.0.into(), partitions }];
+        let partitions = vec![ReassignablePartition { partition_index: target.1, replicas: Some(nodes.to_vec()) }];
+        let topics = vec![ReassignableTopic { name: target.0.into(), partitions }];
         let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
         until(|| {
             let answer = self.ask(self.nodes()[0], 0, &request)?;
@@ -211,8 +211,8 @@ impl Site {
             check(answer.responses[0].partitions[0].error_code, "moving a partition")
         });
         until(|| {
-            let replicas = self.topics()[place.0].partitions[place.1 as usize].replica_nodes.clone();
-            ensure(replicas == nodes, || format!("{place:?} is on the nodes {replicas:?}"))
+            let replicas = self.topics()[target.0].partitions[target.1 as usize].replica_nodes.clone();
+            ensure(replicas == nodes, || format!("{target:?} is on the nodes {replicas:?}"))
         });
     }
 }
@@ -235,9 +235,15 @@ impl Producer {
     }
 
     /// Writes one batch of keys with values of this size.
-    pub fn write(&mut self, site: &Site, place: Place<'_>, pairs: &[(u8, Option<u64>)], bytes: usize) -> Vec<Record> {
+    pub fn write(
+        &mut self,
+        site: &Site,
+        target: TopicPartition<'_>,
+        pairs: &[(u8, Option<u64>)],
+        bytes: usize,
+    ) -> Vec<Record> {
         use produce::*;
-        let sequence = self.sequences.entry((place.0.into(), place.1)).or_default();
+        let sequence = self.sequences.entry((target.0.into(), target.1)).or_default();
         let mut builder = Builder::new(Timestamp(now_ms())).idempotent(ProducerId(self.id), self.epoch, *sequence);
         *sequence += pairs.len() as i32;
         if self.name.is_some() {
@@ -252,23 +258,23 @@ impl Producer {
             });
         }
         let records = Some(builder.build().to_payload().to_bytes().into());
-        let partition_data = vec![PartitionProduceData { index: place.1, records }];
-        let topic_data = vec![TopicProduceData { name: place.0.into(), partition_data, ..Default::default() }];
+        let partition_data = vec![PartitionProduceData { index: target.1, records }];
+        let topic_data = vec![TopicProduceData { name: target.0.into(), partition_data, ..Default::default() }];
         let request =
             ProduceRequest { transactional_id: self.name.map(Into::into), acks: -1, timeout_ms: 10_000, topic_data };
         let base = until(|| {
-            let answer = site.ask(site.leader(place)?, NAMED_PRODUCE, &request)?;
+            let answer = site.ask(site.leader(target)?, NAMED_PRODUCE, &request)?;
             let written = &answer.responses[0].partition_responses[0];
-            check(written.error_code, &format!("writing to {place:?}")).map(|()| written.base_offset)
+            check(written.error_code, &format!("writing to {target:?}")).map(|()| written.base_offset)
         });
         (base..).zip(pairs).map(|(offset, &(key, value))| Record { offset, key, value }).collect()
     }
 
     /// Adds an offset of the group to the transaction.
-    pub fn commit_offset(&self, site: &Site, place: Place<'_>, committed_offset: i64) {
+    pub fn commit_offset(&self, site: &Site, target: TopicPartition<'_>, committed_offset: i64) {
         use txn_offset_commit::*;
         let partition =
-            TxnOffsetCommitRequestPartition { partition_index: place.1, committed_offset, ..Default::default() };
+            TxnOffsetCommitRequestPartition { partition_index: target.1, committed_offset, ..Default::default() };
         let request = TxnOffsetCommitRequest {
             transactional_id: self.name.expect("it is transactional").into(),
             group_id: GROUP.into(),
@@ -276,7 +282,7 @@ impl Producer {
             producer_epoch: self.epoch,
             generation_id_or_member_epoch: -1,
             topics: vec![TxnOffsetCommitRequestTopic {
-                name: place.0.into(),
+                name: target.0.into(),
                 partitions: vec![partition],
                 ..Default::default()
             }],
@@ -289,8 +295,8 @@ impl Producer {
     }
 
     /// Ends the transaction, and waits for its markers in these partitions.
-    pub fn end(&mut self, site: &Site, committed: bool, places: &[Place<'_>]) {
-        let ends: Vec<_> = places.iter().map(|place| site.offset(*place, LATEST)).collect();
+    pub fn end(&mut self, site: &Site, committed: bool, targets: &[TopicPartition<'_>]) {
+        let ends: Vec<_> = targets.iter().map(|target| site.offset(*target, LATEST)).collect();
         let (name, producer_id, producer_epoch) = (self.name.expect("it is transactional"), self.id, self.epoch);
         let request = end_txn::EndTxnRequest { transactional_id: name.into(), producer_id, producer_epoch, committed };
         (self.id, self.epoch) = until(|| {
@@ -298,8 +304,8 @@ impl Producer {
             check(ended.error_code, "ending a transaction").map(|()| (ended.producer_id, ended.producer_epoch))
         });
         self.sequences.clear();
-        for (place, end) in places.iter().zip(ends) {
-            until(|| ensure(site.offset(*place, LATEST) > end, || format!("{place:?} gets no marker")));
+        for (target, end) in targets.iter().zip(ends) {
+            until(|| ensure(site.offset(*target, LATEST) > end, || format!("{target:?} gets no marker")));
         }
     }
 }

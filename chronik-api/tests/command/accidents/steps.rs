@@ -2,7 +2,7 @@
 
 use super::mirrors::Source;
 use super::model::{KINDS, Kind, Model, Partition, TIERED, Topic, table};
-use super::requests::{EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, Place, Producer};
+use super::requests::{EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, Producer, TopicPartition};
 use super::schemas::Author;
 use super::site::{PLUGIN, Site, ensure, files, until};
 use chronik_base::rng::Rng;
@@ -50,7 +50,7 @@ const STATES_KEPT: usize = 2;
 struct Writer {
     producer: Producer,
     /// The partitions of its open transaction that still exist.
-    places: BTreeSet<Place<'static>>,
+    targets: BTreeSet<TopicPartition<'static>>,
     is_open: bool,
     /// A partition of its transaction was deleted or has lost records, so a client would get an error for its next batch.
     must_end: bool,
@@ -92,12 +92,12 @@ impl Sequence {
         new
     }
 
-    fn place(&mut self, is_wanted: impl Fn(&Kind, &Partition) -> bool) -> Option<Place<'static>> {
-        self.rng.pick(&self.model.places(is_wanted)).copied()
+    fn target(&mut self, is_wanted: impl Fn(&Kind, &Partition) -> bool) -> Option<TopicPartition<'static>> {
+        self.rng.pick(&self.model.targets(is_wanted)).copied()
     }
 
     pub fn has_transaction_in(&self, topic: &str) -> bool {
-        self.writers.values().any(|writer| writer.places.iter().any(|place| place.0 == topic))
+        self.writers.values().any(|writer| writer.targets.iter().any(|target| target.0 == topic))
     }
 
     /// Up to three batches: their keys and values, and the size of each value.
@@ -117,101 +117,101 @@ impl Sequence {
     }
 
     /// Writes up to three batches, in the transaction of this writer if one is given.
-    fn write_to(&mut self, place: Place<'static>, writer: Option<usize>) -> String {
+    fn write_to(&mut self, target: TopicPartition<'static>, writer: Option<usize>) -> String {
         let batches = self.any_batches();
         let mut plain = writer.is_none().then(|| Producer::new(&self.site, None));
         let of_writer = writer.and_then(|writer| self.writers.get_mut(&writer)).map(|it| &mut it.producer);
         let (producer, mut offsets) = (of_writer.or(plain.as_mut()).expect("one of them"), Vec::new());
         for (pairs, bytes) in batches {
-            for record in producer.write(&self.site, place, &pairs, bytes) {
+            for record in producer.write(&self.site, target, &pairs, bytes) {
                 offsets.push(record.offset);
-                self.model.at(place).records.push((record, writer));
+                self.model.at(target).records.push((record, writer));
             }
         }
-        format!("{place:?} {offsets:?}")
+        format!("{target:?} {offsets:?}")
     }
 
     fn write(&mut self) -> Option<String> {
-        let place = self.place(|_, it| it.accepts_writes())?;
-        Some(format!("write {}", self.write_to(place, None)))
+        let target = self.target(|_, it| it.accepts_writes())?;
+        Some(format!("write {}", self.write_to(target, None)))
     }
 
     /// Writes in a transaction, and usually ends it.
     fn transact(&mut self) -> Option<String> {
         let number = self.rng.index(TRANSACTIONAL_IDS.len());
-        let favoured = self.place(|kind, it| kind.is_tiered() && it.accepts_writes());
-        let places = [favoured, self.place(|_, it| it.accepts_writes())];
+        let favoured = self.target(|kind, it| kind.is_tiered() && it.accepts_writes());
+        let targets = [favoured, self.target(|_, it| it.accepts_writes())];
         let new = || {
             let producer = Producer::new(&self.site, Some(TRANSACTIONAL_IDS[number]));
-            Writer { producer, places: BTreeSet::new(), is_open: false, must_end: false }
+            Writer { producer, targets: BTreeSet::new(), is_open: false, must_end: false }
         };
         let must_end = self.writers.entry(number).or_insert_with(new).must_end;
         let mut said = format!("transaction {}:", TRANSACTIONAL_IDS[number]);
-        for place in places.into_iter().flatten().filter(|_| !must_end) {
-            said += &format!(" {}", self.write_to(place, Some(number)));
+        for target in targets.into_iter().flatten().filter(|_| !must_end) {
+            said += &format!(" {}", self.write_to(target, Some(number)));
             let writer = self.writers.get_mut(&number)?;
-            writer.places.insert(place);
+            writer.targets.insert(target);
             writer.is_open = true;
         }
         let writer = self.writers.get_mut(&number).filter(|writer| writer.is_open)?;
         if !must_end && self.rng.once_in(4) {
             return Some(said + ", stays open");
         }
-        let (commits, places): (_, Vec<Place<'_>>) =
-            (self.rng.once_in(2), Vec::from_iter(std::mem::take(&mut writer.places)));
-        if let Some(&place) = self.rng.pick(&places) {
-            let offset = self.rng.between(0, self.site.offset(place, LATEST) as u64) as i64;
-            writer.producer.commit_offset(&self.site, place, offset);
-            said += &format!(", group at {offset} in {place:?}");
-            let known = &mut self.model.at(place).group_offset;
+        let (commits, targets): (_, Vec<TopicPartition<'_>>) =
+            (self.rng.once_in(2), Vec::from_iter(std::mem::take(&mut writer.targets)));
+        if let Some(&target) = self.rng.pick(&targets) {
+            let offset = self.rng.between(0, self.site.offset(target, LATEST) as u64) as i64;
+            writer.producer.commit_offset(&self.site, target, offset);
+            said += &format!(", group at {offset} in {target:?}");
+            let known = &mut self.model.at(target).group_offset;
             *known = commits.then_some(offset).or(*known);
         }
-        writer.producer.end(&self.site, commits, &places);
+        writer.producer.end(&self.site, commits, &targets);
         (writer.is_open, writer.must_end) = (false, false);
-        places.into_iter().for_each(|place| self.model.at(place).end_transaction(number, commits));
+        targets.into_iter().for_each(|target| self.model.at(target).end_transaction(number, commits));
         let deleted = self.deleted.iter_mut().flat_map(|deleted| &mut deleted.topic.partitions);
         deleted.for_each(|partition| partition.end_transaction(number, commits));
         Some(said + if commits { ", commit" } else { ", abort" })
     }
 
     fn commit_offset(&mut self) -> Option<String> {
-        let place = self.place(|_, _| true)?;
-        let offset = self.rng.between(0, self.site.offset(place, LATEST) as u64) as i64;
-        self.site.commit_offset(place, offset, "");
-        self.model.at(place).group_offset = Some(offset);
-        Some(format!("group at {offset} in {place:?}"))
+        let target = self.target(|_, _| true)?;
+        let offset = self.rng.between(0, self.site.offset(target, LATEST) as u64) as i64;
+        self.site.commit_offset(target, offset, "");
+        self.model.at(target).group_offset = Some(offset);
+        Some(format!("group at {offset} in {target:?}"))
     }
 
     fn compact(&mut self) -> Option<String> {
-        let place =
-            self.place(|kind, it| kind.is_compacted() && it.may_shrink() && !it.has_open() && !it.records.is_empty())?;
-        self.site.admin(&format!("topic compact {}", place.0));
+        let target =
+            self.target(|kind, it| kind.is_compacted() && it.may_shrink() && !it.has_open() && !it.records.is_empty())?;
+        self.site.admin(&format!("topic compact {}", target.0));
         until(|| {
-            let found = self.site.read(place, 0);
+            let found = self.site.read(target, 0);
             let values = found.iter().filter(|record| record.value.is_some()).count();
             ensure(values == table(&found).len(), || format!("not compacted: {found:?}"))
         });
-        Some(format!("compact {place:?}"))
+        Some(format!("compact {target:?}"))
     }
 
     fn upload(&mut self) -> Option<String> {
-        let place = self.place(|kind, it| kind.is_tiered() && !it.has_open())?;
-        self.site.until_uploaded(place);
-        Some(format!("upload {place:?} up to {}", self.site.offset(place, LATEST_TIERED)))
+        let target = self.target(|kind, it| kind.is_tiered() && !it.has_open())?;
+        self.site.until_uploaded(target);
+        Some(format!("upload {target:?} up to {}", self.site.offset(target, LATEST_TIERED)))
     }
 
     fn delete_records(&mut self) -> Option<String> {
         let is_free = |it: &Partition| it.mirror.is_none_or(State::is_final);
-        let place @ (topic, partition) =
-            self.place(|kind, it| !kind.is_compacted() && is_free(it) && !it.has_open())?;
-        let start = self.rng.pick(&self.model.at(place).readable())?.offset;
+        let target @ (topic, partition) =
+            self.target(|kind, it| !kind.is_compacted() && is_free(it) && !it.has_open())?;
+        let start = self.rng.pick(&self.model.at(target).readable())?.offset;
         self.site.admin(&format!("topic delete-records {topic} --partition {partition} --before-offset {start}"));
-        self.model.at(place).start = start;
-        Some(format!("delete the records of {place:?} before {start}"))
+        self.model.at(target).start = start;
+        Some(format!("delete the records of {target:?} before {start}"))
     }
 
     fn delete_topic(&mut self) -> Option<String> {
-        let (name, erases) = (self.place(|_, _| true)?.0, self.rng.once_in(4));
+        let (name, erases) = (self.target(|_, _| true)?.0, self.rng.once_in(4));
         Some(self.delete(name, erases))
     }
 
@@ -230,8 +230,8 @@ impl Sequence {
         }
         topic.end_mirror();
         for writer in self.writers.values_mut() {
-            writer.must_end |= writer.places.iter().any(|place| place.0 == name);
-            writer.places.retain(|place| place.0 != name);
+            writer.must_end |= writer.targets.iter().any(|target| target.0 == name);
+            writer.targets.retain(|target| target.0 != name);
         }
         let replicas = shown.partitions.into_iter().map(|it| it.replica_nodes).collect();
         Some(Deleted { topic, id: shown.topic_id.to_string(), replicas })
@@ -258,7 +258,7 @@ impl Sequence {
         self.deleted.extend(replaced);
         for (index, partition) in (0..).zip(&topic.partitions) {
             for number in partition.records.iter().filter_map(|(_, open)| *open) {
-                self.writers.get_mut(&number).expect("its transaction is open").places.insert((name, index));
+                self.writers.get_mut(&number).expect("its transaction is open").targets.insert((name, index));
             }
         }
         self.model.topics.insert(name, topic);
@@ -266,30 +266,31 @@ impl Sequence {
     }
 
     fn lower_retention_and_undo(&mut self) -> Option<String> {
-        let place = self
-            .place(|kind, it| !kind.is_compacted() && it.may_shrink() && !it.has_open() && !it.readable().is_empty())?;
-        let (name, start) = (place.0, self.model.at(place).start);
+        let target = self.target(|kind, it| {
+            !kind.is_compacted() && it.may_shrink() && !it.has_open() && !it.readable().is_empty()
+        })?;
+        let (name, start) = (target.0, self.model.at(target).start);
         self.site.admin(&format!("topic configure {name} retention.ms=1"));
-        if self.model.at(place).mirror == Some(State::Following) {
+        if self.model.at(target).mirror == Some(State::Following) {
             // Retention runs within a second after the change.
             std::thread::sleep(std::time::Duration::from_millis(1_500));
-            assert_eq!(self.site.offset(place, EARLIEST), start, "a copy keeps what its source keeps");
+            assert_eq!(self.site.offset(target, EARLIEST), start, "a copy keeps what its source keeps");
         } else {
-            until(|| ensure(self.site.offset(place, EARLIEST) > start, || "no record is removed".into()));
+            until(|| ensure(self.site.offset(target, EARLIEST) > start, || "no record is removed".into()));
         }
         let id = self.site.topics()[name].topic_id.to_string();
         self.site.admin(&format!("topic restore {name} --id={id}"));
-        for place in self.model.places(|kind, _| kind.name == name) {
-            let start = self.model.at(place).start;
+        for target in self.model.targets(|kind, _| kind.name == name) {
+            let start = self.model.at(target).start;
             until(|| {
-                ensure(self.site.offset(place, EARLIEST) == start, || format!("{place:?} does not begin at {start}"))
+                ensure(self.site.offset(target, EARLIEST) == start, || format!("{target:?} does not begin at {start}"))
             });
         }
         Some(format!("lower the retention of {name}, and undo that"))
     }
 
     fn move_storage(&mut self) -> Option<String> {
-        let name = self.place(|kind, _| kind.configs.is_empty())?.0;
+        let name = self.target(|kind, _| kind.configs.is_empty())?.0;
         let is_in_plugin = &mut self.model.topics.get_mut(name)?.is_in_plugin;
         *is_in_plugin = !*is_in_plugin;
         let engine = if *is_in_plugin { PLUGIN } else { "segment" };
@@ -300,11 +301,11 @@ impl Sequence {
 
     fn move_replicas(&mut self) -> Option<String> {
         let mut nodes = Some(self.site.nodes()).filter(|nodes| nodes.len() > 1)?;
-        let place = self.place(|_, _| true)?;
+        let target = self.target(|_, _| true)?;
         nodes.rotate_left(self.rng.index(3));
         nodes.truncate(self.rng.between(1, 2) as usize);
-        self.site.reassign(place, &nodes);
-        Some(format!("move {place:?} to the nodes {nodes:?}"))
+        self.site.reassign(target, &nodes);
+        Some(format!("move {target:?} to the nodes {nodes:?}"))
     }
 
     pub fn back_up(&mut self) -> Option<String> {
@@ -321,26 +322,26 @@ impl Sequence {
     }
 
     /// The offset below which each of these partitions cannot lose records.
-    fn floors(&mut self, places: Vec<Place<'static>>) -> Vec<(Place<'static>, Option<i64>)> {
-        let floor = |place: Place<'static>| {
-            let is_tiered = self.model.topics[place.0].kind.is_tiered();
-            (place, is_tiered.then(|| (self.site.offset(place, LATEST_TIERED) + 1).max(self.model.at(place).start)))
+    fn floors(&mut self, targets: Vec<TopicPartition<'static>>) -> Vec<(TopicPartition<'static>, Option<i64>)> {
+        let floor = |target: TopicPartition<'static>| {
+            let is_tiered = self.model.topics[target.0].kind.is_tiered();
+            (target, is_tiered.then(|| (self.site.offset(target, LATEST_TIERED) + 1).max(self.model.at(target).start)))
         };
-        places.into_iter().map(floor).collect()
+        targets.into_iter().map(floor).collect()
     }
 
     /// These partitions have lost their last replica. Only what was uploaded is left.
-    fn lose(&mut self, floors: &[(Place<'static>, Option<i64>)]) -> Vec<(Place<'static>, i64)> {
-        let lose = |&(place, floor): &(Place<'static>, Option<i64>)| {
-            let end = self.site.offset(place, LATEST);
+    fn lose(&mut self, floors: &[(TopicPartition<'static>, Option<i64>)]) -> Vec<(TopicPartition<'static>, i64)> {
+        let lose = |&(target, floor): &(TopicPartition<'static>, Option<i64>)| {
+            let end = self.site.offset(target, LATEST);
             assert!(
                 floor.map_or(end == 0, |floor| end >= floor),
-                "{place:?} ends at {end}, and was uploaded to {floor:?}"
+                "{target:?} ends at {end}, and was uploaded to {floor:?}"
             );
-            self.model.at(place).truncate(end);
-            self.writers.values_mut().for_each(|writer| writer.must_end |= writer.places.contains(&place));
-            self.source.iter_mut().for_each(|source| source.is_way_back_lost |= source.kind.name == place.0);
-            (place, end)
+            self.model.at(target).truncate(end);
+            self.writers.values_mut().for_each(|writer| writer.must_end |= writer.targets.contains(&target));
+            self.source.iter_mut().for_each(|source| source.is_way_back_lost |= source.kind.name == target.0);
+            (target, end)
         };
         floors.iter().map(lose).collect()
     }
@@ -350,17 +351,17 @@ impl Sequence {
         let (nodes, topics) = (self.site.nodes(), self.site.topics());
         let node = *self.rng.pick(&nodes)?;
         if nodes.len() == 1 {
-            let place = self.place(|kind, _| kind.is_tiered())?;
-            let floors = self.floors(vec![place]);
-            let log = LogId { topic: TopicId(topics[place.0].topic_id.0), partition: place.1 };
+            let target = self.target(|kind, _| kind.is_tiered())?;
+            let floors = self.floors(vec![target]);
+            let log = LogId { topic: TopicId(topics[target.0].topic_id.0), partition: target.1 };
             self.site.kill(node);
             fs::remove_dir_all(self.site.path(&format!("data-1/logs/{log}"))).expect("removed");
-            self.site.start(&[node], &["--serve-copy", place.0]);
+            self.site.start(&[node], &["--serve-copy", target.0]);
             return Some(format!("lose a log: {:?}", self.lose(&floors)));
         }
-        let mut places = self.model.places(|_, _| true);
-        places.retain(|(topic, partition)| topics[*topic].partitions[*partition as usize].replica_nodes == [node]);
-        let floors = self.floors(places);
+        let mut targets = self.model.targets(|_, _| true);
+        targets.retain(|(topic, partition)| topics[*topic].partitions[*partition as usize].replica_nodes == [node]);
+        let floors = self.floors(targets);
         self.site.lose_disk(node);
         self.site.start(&[node], &["--replace"]);
         self.site.until_all_vote();
@@ -380,14 +381,14 @@ impl Sequence {
 
     /// The store is emptied, and adopted. The records on the disks must stay.
     fn lose_store(&mut self) -> Option<String> {
-        let places = self.model.places(|kind, _| kind.is_tiered());
+        let targets = self.model.targets(|kind, _| kind.is_tiered());
         let has_deleted = self.deleted.iter().any(|deleted| deleted.topic.kind.is_tiered());
-        if has_deleted || !places.iter().all(|place| self.may_lose_uploads(*place)) {
+        if has_deleted || !targets.iter().all(|target| self.may_lose_uploads(*target)) {
             return None;
         }
-        places.iter().for_each(|place| self.site.until_uploaded(*place));
+        targets.iter().for_each(|target| self.site.until_uploaded(*target));
         // A cluster without objects takes any store.
-        places.iter().find(|place| self.site.offset(**place, LATEST_TIERED) >= 0)?;
+        targets.iter().find(|target| self.site.offset(**target, LATEST_TIERED) >= 0)?;
         let nodes = self.site.nodes();
         nodes.iter().for_each(|node| self.site.kill(*node));
         self.site.store.push('+');
@@ -396,37 +397,37 @@ impl Sequence {
             let (code, _, why) = self.site.try_run(&format!("remote adopt --allow-loss --config {}.toml", nodes[0]));
             ensure(code == Some(0), || why)
         });
-        Some(format!("lose the store: {:?}", self.give_up_uploads(places)))
+        Some(format!("lose the store: {:?}", self.give_up_uploads(targets)))
     }
 
     /// The manifests of a partition are damaged. The records on the disks must stay.
     fn damage_manifest(&mut self) -> Option<String> {
-        let place = self.place(|kind, _| kind.is_tiered()).filter(|place| self.may_lose_uploads(*place))?;
-        self.site.until_uploaded(place);
-        let folder = format!("/{}/{}/manifests/", TopicId(self.site.topics()[place.0].topic_id.0), place.1);
+        let target = self.target(|kind, _| kind.is_tiered()).filter(|target| self.may_lose_uploads(*target))?;
+        self.site.until_uploaded(target);
+        let folder = format!("/{}/{}/manifests/", TopicId(self.site.topics()[target.0].topic_id.0), target.1);
         let nodes = self.site.nodes();
         nodes.iter().for_each(|node| self.site.kill(*node));
         let mut manifests = files(&self.site.path(&self.site.store));
         manifests.retain(|path| path.to_string_lossy().contains(&folder));
         manifests.iter().for_each(|path| fs::write(path, "damaged").expect("written"));
         self.site.start(&nodes, &[]);
-        Some(format!("damage the manifest: {:?}", self.give_up_uploads(vec![place])))
+        Some(format!("damage the manifest: {:?}", self.give_up_uploads(vec![target])))
     }
 
     /// Whether `delete-records` is possible, and cuts no open transaction.
-    fn may_lose_uploads(&mut self, place: Place<'static>) -> bool {
-        let partition = self.model.at(place);
+    fn may_lose_uploads(&mut self, target: TopicPartition<'static>) -> bool {
+        let partition = self.model.at(target);
         partition.mirror.is_none_or(State::is_final) && !partition.has_open()
     }
 
     /// Follows the remedy: deletes the records below the local start. Waits until the store has the others again.
-    fn give_up_uploads(&mut self, places: Vec<Place<'static>>) -> Vec<(Place<'static>, i64)> {
+    fn give_up_uploads(&mut self, targets: Vec<TopicPartition<'static>>) -> Vec<(TopicPartition<'static>, i64)> {
         let mut starts = Vec::new();
-        for place @ (topic, partition) in places {
-            let start = self.site.offset(place, EARLIEST_LOCAL).max(self.model.at(place).start);
+        for target @ (topic, partition) in targets {
+            let start = self.site.offset(target, EARLIEST_LOCAL).max(self.model.at(target).start);
             self.site.admin(&format!("topic delete-records {topic} --partition {partition} --before-offset {start}"));
-            self.model.at(place).start = start;
-            starts.push((place, start));
+            self.model.at(target).start = start;
+            starts.push((target, start));
         }
         until(|| {
             let (code, printed, why) =
@@ -454,31 +455,31 @@ impl Sequence {
         self.site.restore_backup(&format!("backup-{directory} --state {state}"));
         self.model = self.backups[directory][&state].clone();
         self.begin_history("has the backup of cluster");
-        for (name, _) in self.model.places(|kind, _| kind.is_tiered()) {
+        for (name, _) in self.model.targets(|kind, _| kind.is_tiered()) {
             self.site.admin(&format!("topic configure {name} {TIERED}"));
         }
         format!("restore state {state} of backup-{directory}")
     }
 
     fn restore_store(&mut self) -> Option<String> {
-        let place = self.place(|kind, _| kind.is_tiered())?;
-        let floors = self.floors(self.model.places(|_, _| true));
+        let target = self.target(|kind, _| kind.is_tiered())?;
+        let floors = self.floors(self.model.targets(|_, _| true));
         // The store has the present state when it has these changes, which come last.
         let schema = self.author.register(&self.site, &mut self.model.schemas);
         self.counter += 1;
         let (number, offset) =
-            ((1_000_000_000 + self.counter).to_string(), self.model.at(place).group_offset.unwrap_or(0));
-        self.site.admin(&format!("topic configure {} segment.ms={number}", place.0));
-        self.site.commit_offset(place, offset, &number);
-        self.model.at(place).group_offset = Some(offset);
+            ((1_000_000_000 + self.counter).to_string(), self.model.at(target).group_offset.unwrap_or(0));
+        self.site.admin(&format!("topic configure {} segment.ms={number}", target.0));
+        self.site.commit_offset(target, offset, &number);
+        self.model.at(target).group_offset = Some(offset);
         for (object, word) in [("state/metadata", &number), ("state/offsets/0", &number), ("state/schemas", &schema)] {
             self.site.until_stored(object, word);
         }
         self.site.restore_store();
         self.begin_history("another history");
         let ends = self.lose(&floors);
-        for &(place, end) in &ends {
-            let offset = &mut self.model.at(place).group_offset;
+        for &(target, end) in &ends {
+            let offset = &mut self.model.at(target).group_offset;
             *offset = offset.map(|offset| offset.min(end));
         }
         Some(format!("restore from the store: {ends:?}"))

@@ -1,7 +1,7 @@
 //! Backups of some topics, and the restore of one into a running cluster (`chronik-api/docs/backup-topics.md`). Queues after a
 //! restore from the object store.
 
-use super::requests::{EARLIEST, LATEST, Place, Producer};
+use super::requests::{EARLIEST, LATEST, Producer, TopicPartition};
 use super::site::{Site, ensure, files, until};
 use crate::broker::unpack;
 use chronik_core::batch::{Builder, RecordOut};
@@ -18,16 +18,16 @@ use std::process::Command;
 /// Written by release 0.4.0. `backup` has format 4, with topic `t`: the records 0, 1 and 2, and offset 2 of the group. `data-1` has
 /// an interrupted restore of it as `copy`. `store` has the queue of [`queue`].
 const RELEASE_0_4: &[u8] = include_bytes!("topics_0_4.zst");
-const T: Place<'static> = ("t", 0);
+const T: TopicPartition<'static> = ("t", 0);
 
-fn write(site: &Site, producer: &mut Producer, place: Place<'_>, values: &[u64]) {
+fn write(site: &Site, producer: &mut Producer, target: TopicPartition<'_>, values: &[u64]) {
     let pairs = Vec::from_iter(values.iter().map(|value| (0, Some(*value))));
-    producer.write(site, place, &pairs, 10);
+    producer.write(site, target, &pairs, 10);
 }
 
 /// The offsets and values that a consumer of committed records gets.
-fn read(site: &Site, place: Place<'_>) -> Vec<(i64, u64)> {
-    site.read(place, site.offset(place, LATEST)).iter().filter_map(|it| Some((it.offset, it.value?))).collect()
+fn read(site: &Site, target: TopicPartition<'_>) -> Vec<(i64, u64)> {
+    site.read(target, site.offset(target, LATEST)).iter().filter_map(|it| Some((it.offset, it.value?))).collect()
 }
 
 fn restore(site: &Site, words: &str) -> Value {

@@ -10,11 +10,11 @@ use std::sync::Arc;
 /// `library` builds the plug-in in a directory.
 fn isolated(library: fn(&std::path::Path) -> PathBuf) -> Directory {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_time().build().expect("threads");
-    let place = tempfile::tempdir().expect("a directory");
-    let options = PluginOptions { path: Some(library(place.path())), ..PluginOptions::default() };
+    let scratch = tempfile::tempdir().expect("a directory");
+    let options = PluginOptions { path: Some(library(scratch.path())), ..PluginOptions::default() };
     let plugin = ConfiguredPlugin { at: String::new(), engine: Engine::Plugin, options };
     Directory::new(move |directory| {
-        let (mut config, _holds_the_library) = (Config::default(), &place);
+        let (mut config, _holds_the_library) = (Config::default(), &scratch);
         (config.node.data_dir, config.log.level) = (directory.to_owned(), "error".into());
         let setup = Setup::of_plugin(&config, &plugin);
         let launch = Launch { program: PROGRAM.into(), setup, verify: None, processes: Arc::default() };
@@ -27,8 +27,8 @@ mod with_segments {
 }
 
 mod in_c {
-    chronik_conformance::wal_suite!(super::isolated(|place| super::super::nodes::compile(
-        place,
+    chronik_conformance::wal_suite!(super::isolated(|scratch| super::super::nodes::compile(
+        scratch,
         "plain.so",
         &["-DVERSION=1"]
     )));

@@ -98,7 +98,7 @@ async fn a_later_request_does_not_overtake_a_batch_that_waits_for_a_busy_plugin(
 }
 
 #[tokio::test]
-async fn an_append_without_room_leaves_no_gap() {
+async fn an_append_without_space_leaves_no_gap() {
     let nodes = Nodes::with_topics(1, VERSION, ISOLATED);
     nodes.run("produce p", "before\n");
     let process = nodes.signal_plugin(1, Signal::STOP);

@@ -271,7 +271,7 @@ fn a_later_configuration_does_not_hide_missed_tombstones() {
 #[test]
 fn a_source_that_cannot_read_its_store_is_named() {
     let (store, empty) = (tempfile::tempdir().expect("a directory"), tempfile::tempdir().expect("a directory"));
-    let url = |place: &Path| format!("remote.url=file://{}", place.display());
+    let url = |scratch: &Path| format!("remote.url=file://{}", scratch.display());
     let mut pair = Pair::with(&["topics.retention_check_interval_ms=1s", &url(store.path())], &[]);
     pair.source.run("topic create t --config remote.storage.enable=true --config local.retention.ms=1000").ok();
     pair.source.produce("t", "a\n").ok();

@@ -152,19 +152,19 @@ fn what_the_copy_lacks_is_named() {
 }
 
 #[test]
-fn old_marks_are_recognised_and_replaced() {
+fn old_offset_tags_are_recognised_and_replaced() {
     let pair = with_topic(&[], &[]);
-    let marked = |offset| Some((offset, -1, format!("chronik/mirror/00000000000000000000{offset}")));
+    let tagged = |offset| Some((offset, -1, format!("chronik/mirror/00000000000000000000{offset}")));
     pair.copy("t");
     pair.source.commit("reset", 1, "");
     pair.target.commit("reset", 3, "chronik.mirror=3");
     until("the reset is followed", || {
         pair.copy("t");
-        (pair.target.committed("reset") == marked(1)).then_some(())
+        (pair.target.committed("reset") == tagged(1)).then_some(())
     });
     pair.target.commit("left", 3, "chronik.mirror=3");
     pair.target.run("mirror failover t").ok();
-    assert_eq!(pair.target.committed("left"), marked(3));
+    assert_eq!(pair.target.committed("left"), tagged(3));
 }
 
 #[test]

@@ -34,8 +34,8 @@ async fn a_restored_topic_has_the_copies_without_open_transactions_and_does_not_
 
 #[test]
 fn a_plugin_stores_copies_and_follows_the_start_of_the_source() {
-    let place = tempfile::tempdir().expect("a directory");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds the example");
+    let scratch = tempfile::tempdir().expect("a directory");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds the example");
     let mut pair = Pair::with(&[], &["storage.engine=plugin", &format!("storage.plugin.path={}", library.display())]);
     for lines in ["0\n1\n", "2\n3\n", "4\n"] {
         pair.source.produce("t", lines).ok();

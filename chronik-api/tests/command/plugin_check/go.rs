@@ -1,6 +1,6 @@
 //! An engine with Go's runtime: in the check, and in a broker that gets signals.
 
-use super::{UNCHECKED, check, place, source, with_verdict};
+use super::{UNCHECKED, check, scratch, source, with_verdict};
 use crate::executable::Broker;
 use crate::shadows::run;
 use rustix::process::{Pid, Signal, kill_process};
@@ -42,8 +42,8 @@ fn threads_without_signals(process: u32) -> usize {
 
 #[test]
 fn an_engine_in_go_passes_all_rules_and_serves_a_broker_that_gets_signals() {
-    let place = place();
-    let library = build(place.path());
+    let scratch = scratch();
+    let library = build(scratch.path());
     let (code, reported) = check(&library, "{}", &[]);
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!(code, Some(0));
@@ -56,7 +56,7 @@ fn an_engine_in_go_passes_all_rules_and_serves_a_broker_that_gets_signals() {
     let mut all = String::new();
     for isolation in ["none", "process", "none"] {
         let setting = format!("storage.plugin.isolation={isolation}");
-        let broker = Broker::start(place.path(), &["storage.engine=plugin", "node.data_dir=data", &path, &setting]);
+        let broker = Broker::start(scratch.path(), &["storage.engine=plugin", "node.data_dir=data", &path, &setting]);
         if all.is_empty() {
             run(&broker, "topic create go", "");
         }

@@ -1,6 +1,6 @@
 //! Measures the check with the mutants in `plugins/check/mutants`. `plugins/check/README.md` describes their files.
 
-use super::{UNCHECKED, check, place, source, with_verdict};
+use super::{UNCHECKED, check, scratch, source, with_verdict};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -107,9 +107,9 @@ fn may_be_unchecked(rule: &str) -> bool {
 fn each_is_found(template: &str) {
     let mut wrong = Vec::new();
     for mutant in mutants().iter().filter(|it| it.template == template && it.rule.as_deref() != Some(NO_RULE)) {
-        let place = place();
+        let scratch = scratch();
         let name = &mutant.name;
-        let (_, reported) = check(&mutant.build(place.path()), "{}", mutant.rule.as_deref().as_slice());
+        let (_, reported) = check(&mutant.build(scratch.path()), "{}", mutant.rule.as_deref().as_slice());
         let broken: Vec<_> = with_verdict(&reported, "broken").into_iter().map(|(rule, _)| rule).collect();
         match (&mutant.rule, with_verdict(&reported, "not checked").first()) {
             (None, _) => wrong.push(format!("{name} needs a line `rule: NUMBER`; it breaks {broken:?}")),

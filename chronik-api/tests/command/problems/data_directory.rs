@@ -78,7 +78,7 @@ fn an_idle_data_directory_that_refuses_writes_is_named_until_it_is_repaired() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_full_data_directory_is_an_obstacle_until_it_has_room() {
+fn a_full_data_directory_demotes_its_node_until_it_has_space() {
     let mut nodes = Nodes::pair("");
     let file = nodes.path(1, TEST_FILE);
     fs::create_dir(nodes.path(1, "data")).and_then(|()| symlink("/dev/full", &file)).expect("linked");
@@ -93,7 +93,7 @@ fn a_full_data_directory_is_an_obstacle_until_it_has_room() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_single_broker_names_the_room_that_its_start_needs_and_then_deletes_topics() {
+fn a_single_broker_names_the_space_that_its_start_needs_and_then_deletes_topics() {
     struct Mounted(PathBuf);
     impl Drop for Mounted {
         fn drop(&mut self) {
@@ -132,11 +132,11 @@ fn a_start_tells_a_failed_data_directory_from_an_unreadable_file() {
     let mut nodes = single_with_disk();
     let all =
         fs::read_dir(nodes.path(1, "data")).expect("listed").flatten().flat_map(|it| it.file_name().into_string());
-    let notes = Vec::from_iter(all.filter(|name| name.ends_with(".json")));
+    let state_files = Vec::from_iter(all.filter(|name| name.ends_with(".json")));
     let one = ["disk-counters.json".to_owned()];
     for (unreadable, text) in [
         (&one[..], "move disk-counters.json away"),
-        (&notes[..], "1/data cannot be read: Input/output error (os error 5). Mount or repair"),
+        (&state_files[..], "1/data cannot be read: Input/output error (os error 5). Mount or repair"),
     ] {
         for name in unreadable {
             rename(&nodes, &format!("data/{name}"), name);
@@ -152,7 +152,7 @@ fn a_start_tells_a_failed_data_directory_from_an_unreadable_file() {
 
 #[cfg(target_os = "linux")]
 #[test]
-fn a_start_recognizes_a_failed_data_directory_with_one_note_and_no_further_disk() {
+fn a_start_recognizes_a_failed_data_directory_with_one_state_file_and_no_further_disk() {
     let mut nodes = single("");
     fs::create_dir_all(nodes.path(1, "data/logs")).expect("created");
     for name in ["data/created-logs.json", "data/logs/LOCK"] {

@@ -38,12 +38,12 @@ pub(super) fn records(topic: &str, numbers: &[usize]) -> String {
     numbers.iter().map(|number| format!("{topic}-record-{number}\n")).collect()
 }
 
-pub(super) fn place(directory: impl AsRef<Path>, topic: &str, number: usize) -> (PathBuf, usize) {
+pub(super) fn position_of(directory: impl AsRef<Path>, topic: &str, number: usize) -> (PathBuf, usize) {
     find(directory.as_ref(), &format!("{topic}-record-{number}")).expect("the record is there")
 }
 
 fn folder(disk: &str, topic: &str) -> PathBuf {
-    place(disk, topic, 0).0.parent().expect("a segment is in a folder").to_owned()
+    position_of(disk, topic, 0).0.parent().expect("a segment is in a folder").to_owned()
 }
 
 fn copy(from: &Path, to: &Path) {
@@ -69,7 +69,7 @@ fn each_command_that_accepts_a_loss_prints_it_first_and_has_a_dry_run() {
     ["t", "gone"].iter().for_each(|topic| write(&nodes, topic, 3..5));
     nodes.run("topic delete gone", "");
     nodes.stop(1);
-    spoil(place(&a, "rotten", 1));
+    spoil(position_of(&a, "rotten", 1));
     nodes.join(1);
     fs::rename(&b, format!("{b}-away")).expect("moved");
     nodes.wait("the disk is absent", || column(&nodes, "state") == json!(["online", "absent"]));
@@ -132,7 +132,7 @@ fn each_command_that_accepts_a_loss_prints_it_first_and_has_a_dry_run() {
 }
 
 #[test]
-fn a_spare_repairs_another_node_although_its_replica_is_offline() {
+fn a_stale_copy_repairs_another_node_although_its_replica_is_offline() {
     let (mut nodes, [a, b]) = with_disks();
     nodes.join(OTHER);
     create_beside(&nodes, &a, "t", 2);
@@ -142,7 +142,7 @@ fn a_spare_repairs_another_node_although_its_replica_is_offline() {
     copy(&log, &Path::new(&a).join("logs"));
     fs::rename(&b, format!("{b}-away")).expect("moved");
     nodes.stop(OTHER);
-    spoil(place(nodes.path(OTHER, "data"), "t", 1));
+    spoil(position_of(nodes.path(OTHER, "data"), "t", 1));
     nodes.join(1);
     nodes.join(OTHER);
     assert_eq!(nodes.records("t"), records("t", &[0, 1, 2]));

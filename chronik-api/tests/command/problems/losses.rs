@@ -1,7 +1,7 @@
 //! An accepted loss takes only what its inventory names. The disks are plain directories.
 
 use super::disks::parsed;
-use super::inventory::{create_beside, outputs, place, records, with_disks, write};
+use super::inventory::{create_beside, outputs, position_of, records, with_disks, write};
 use super::*;
 use crate::producer::{Producer, Protocol, all_ended};
 use crate::repairs::spoil;
@@ -78,7 +78,7 @@ fn damage_is_given_up_on_request_although_the_other_copy_is_on_an_offline_disk()
     let (mut nodes, [damaged, offline]) = with_two_copies();
     pull(&nodes, OTHER, &offline);
     nodes.stop(1);
-    spoil(place(&damaged, "t", 1));
+    spoil(position_of(&damaged, "t", 1));
     nodes.join(1);
     let refusal = nodes.try_run("cluster scrub t --give-up", "").expect_err("it waits");
     assert!(refusal.contains(&format!("the disk {offline} of node {OTHER} is offline")), "{refusal}");

@@ -3,10 +3,10 @@
 use super::*;
 use crate::broker::{batch, sealed};
 use crate::isolation::nodes::ISOLATED;
-use crate::repairs::{place, spoil, write};
+use crate::repairs::{position_of, spoil, write};
 use bytes::Bytes;
 use chronik_core::batch::Attributes;
-use chronik_replicas::engines::notes::SCRUB;
+use chronik_replicas::engines::state_files::SCRUB;
 use rustix::process::Signal;
 use std::path::PathBuf;
 
@@ -112,7 +112,7 @@ fn a_failing_move_is_named_until_its_cause_is_removed() {
     write(&nodes, 0..25);
     nodes.join(OTHER);
     // The log is rebuilt in the built-in engine, and then cannot move back.
-    spoil(place(&nodes, 1, 4));
+    spoil(position_of(&nodes, 1, 4));
     fs::write(nodes.path(1, "opens-nothing"), "").expect("written");
     nodes.run("cluster scrub t --give-up", "");
     nodes.shows(OTHER, Kind::MaintenanceFails, "Remove the cause");

@@ -51,7 +51,7 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::FileDamaged, "problems/storage", "a_damaged_file_is_named_until_the_records_are_checked"),
     (Kind::RecordsLost, "problems/inventory", "records_that_a_returned_disk_lacks_are_named_until_a_scrub"),
     (Kind::RecordsRemoved, "repairs/removed", "every_node_names_the_removed_records_of_a_plugin_until_the_remedy_is_followed"),
-    (Kind::RemainsKept, "repairs/removed", "committed_records_are_named_if_only_a_damaged_log_had_them"),
+    (Kind::LogQuarantined, "repairs/removed", "committed_records_are_named_if_only_a_damaged_log_had_them"),
     (Kind::TaskFails, "problems/tasks", "heartbeats_continue_after_panics_which_are_named_until_a_restart"),
     (Kind::InternalTopicMissing, "problems/internal_topics", "a_deleted_topic_is_named_until_there_is_room_to_create_it_again"),
     (Kind::TransactionHangs, "problems/internal_topics", "a_transaction_without_a_coordinator_is_named_until_it_is_aborted"),

@@ -147,9 +147,9 @@ fn panics_of_retention_compaction_and_repair_on_all_nodes_leave_them_serving() {
         nodes.run("produce damaged", record);
     }
     for node in nodes.ids() {
-        let place = || find(&nodes.path(node, "data"), &format!("record-{node}"));
-        nodes.wait("the node has the record", || place().is_some());
-        spoil(place().expect("it was found"));
+        let position = || find(&nodes.path(node, "data"), &format!("record-{node}"));
+        nodes.wait("the node has the record", || position().is_some());
+        spoil(position().expect("it was found"));
     }
     nodes.ids().for_each(|node| names_task(&nodes, node, "repair", "times"));
     nodes.wait("all copies are intact", || nodes.try_run("cluster scrub damaged", "").is_ok());

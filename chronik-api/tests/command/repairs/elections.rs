@@ -1,7 +1,7 @@
 //! Elections after a crash of all nodes.
 
 use super::removed::{kill, started, until_alone_in_sync};
-use super::{NO_SCRUB, healthy, place, records, shorten, spoil, write};
+use super::{NO_SCRUB, healthy, position_of, records, shorten, spoil, write};
 use crate::isolation::nodes::Nodes;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ async fn a_damaged_last_batch_makes_no_intact_replica_truncate() {
         written += &line;
         nodes.ids().for_each(|node| nodes.process(node).signal(rustix::process::Signal::KILL));
         nodes.wait("all nodes have ended", || nodes.ids().all(|node| nodes.process(node).has_ended()));
-        change(place(&nodes, preferred, record));
+        change(position_of(&nodes, preferred, record));
         // A stored high watermark would protect the record, too. The nodes may not have written one yet.
         nodes.ids().for_each(|node| _ = fs::remove_file(nodes.path(node, "data/watermarks.json")));
         nodes.start_all();
@@ -47,7 +47,7 @@ async fn the_status_names_a_replica_that_lacks_records_and_its_remedy_elects_the
     }
     kill(&nodes, 1);
     kill(&nodes, 2);
-    spoil(place(&nodes, 1, 0));
+    spoil(position_of(&nodes, 1, 0));
     nodes.start(1);
     nodes.start(3);
     let what =
@@ -81,7 +81,7 @@ async fn a_damaged_last_leader_without_syncs_advises_the_election_of_an_intact_r
     until_alone_in_sync(&nodes, leader).await;
     kill(&nodes, leader);
     // Without the segment, no checksum proves a copy identical.
-    fs::remove_file(place(&nodes, leader, 14).0).expect("removed");
+    fs::remove_file(position_of(&nodes, leader, 14).0).expect("removed");
     nodes.start(follower);
     nodes.wait("it is ready again", || nodes.log(follower).matches(" is ready\n").count() == 2);
     nodes.start(leader);

@@ -55,7 +55,7 @@ fn each_damaged_metadata_log_has_a_remedy_that_keeps_the_records() {
             follow(&mut nodes, "move the folder `metadata` out of", damaged);
         }
         follow(&mut nodes, &format!("move {FORMER_LOG} out of"), FORMER_LOG);
-        let segment = fs::File::open(place(&nodes, 1, 0).0).expect("it exists");
+        let segment = fs::File::open(position_of(&nodes, 1, 0).0).expect("it exists");
         nodes.start_without_bootstrap(1, &[]);
         nodes.wait("it is ready again", || nodes.log(1).matches(" is ready").count() == 3);
         healthy(&nodes);

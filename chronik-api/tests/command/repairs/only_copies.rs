@@ -25,7 +25,7 @@ fn with_only_copy(count: usize) -> (Nodes, usize) {
 }
 
 fn folder(nodes: &Nodes, node: usize) -> PathBuf {
-    place(nodes, node, 0).0.parent().expect("a segment is in a folder").to_owned()
+    position_of(nodes, node, 0).0.parent().expect("a segment is in a folder").to_owned()
 }
 
 /// Puts the older segment back while the nodes are stopped. The checkpoint stays.

@@ -55,7 +55,7 @@ async fn without_node_2(replicas: &[i32]) -> Nodes {
 fn damage_on(nodes: &mut Nodes, damaged: &[usize], damage: fn((PathBuf, usize))) {
     for &node in damaged {
         assert!(nodes.process(node).terminate(TIMEOUT).is_some());
-        damage(place(nodes, node, 4));
+        damage(position_of(nodes, node, 4));
         nodes.start(node);
         nodes.wait("it is ready again", || nodes.log(node).matches(" is ready\n").count() == 2);
     }
@@ -107,7 +107,7 @@ async fn a_removal_waits_if_the_remaining_replica_returns_with_damage() {
     let mut nodes = without_node_2(&[1, 2]).await;
     // One record has no copy, so the repair of the missing segment does not end.
     damage_on(&mut nodes, &[1], spoil);
-    fs::remove_file(place(&nodes, 2, 4).0).expect("removed");
+    fs::remove_file(position_of(&nodes, 2, 4).0).expect("removed");
     accepted(&nodes, Some(&[2])).await;
     nodes.start(2);
     wait_for_two_in_sync(&nodes).await;

@@ -13,11 +13,11 @@ fn wait_until_only_the_plugin_has_records(nodes: &Nodes) {
 }
 
 #[test]
-fn replicas_that_are_damaged_at_different_places_repair_each_other() {
+fn replicas_that_are_damaged_at_different_positions_repair_each_other() {
     let mut nodes = in_plugin(3);
     // Each of these records has one intact copy.
     for (node, record) in [(1, 2), (2, 2), (2, 4), (3, 4), (1, 6), (3, 6)] {
-        spoil(place(&nodes, node, record));
+        spoil(position_of(&nodes, node, record));
     }
     nodes.wait("all are repaired", || nodes.try_run("cluster scrub", "").is_ok());
     wait_until_only_the_plugin_has_records(&nodes);
@@ -33,7 +33,7 @@ fn a_plugin_with_segments_is_repaired_by_reads_after_a_restart() {
     nodes.run("topic create t --partitions 1 --config segment.bytes=1048576 --config chronik.storage=cold", "");
     write(&nodes, 0..25);
     healthy(&nodes);
-    while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(place(nodes, node, 6 * node))));
+    while_stopped(&mut nodes, |nodes| nodes.ids().for_each(|node| spoil(position_of(nodes, node, 6 * node))));
     assert!(nodes.records("t") == records(0..25));
     nodes.wait("all are repaired", || nodes.try_run("cluster scrub", "").is_ok());
     wait_until_only_the_plugin_has_records(&nodes);
@@ -44,7 +44,7 @@ fn a_plugin_with_segments_is_repaired_by_reads_after_a_restart() {
 fn the_advice_gives_up_only_the_records_without_a_copy() {
     let nodes = in_plugin(3);
     for node in nodes.ids() {
-        [4, 5, 7, 10 + node].map(|record| place(&nodes, node, record)).into_iter().for_each(spoil);
+        [4, 5, 7, 10 + node].map(|record| position_of(&nodes, node, record)).into_iter().for_each(spoil);
     }
     let why = nodes.try_run("cluster scrub t", "").expect_err("damage is left");
     assert!(why.contains("chronik cluster scrub t --give-up"), "{why}");
@@ -58,7 +58,7 @@ fn the_advice_gives_up_only_the_records_without_a_copy() {
 fn a_rebuilt_log_moves_back_after_a_crash() {
     for is_deleted in [false, true] {
         let mut nodes = in_plugin(1);
-        spoil(place(&nodes, 1, 4));
+        spoil(position_of(&nodes, 1, 4));
         nodes.run("cluster scrub t --give-up", "");
         nodes.process(1).kill();
         nodes.wait("the plug-in has ended", || nodes.plugin(1).is_none());
@@ -85,7 +85,7 @@ fn a_rebuilt_log_moves_back_after_a_crash() {
 #[test]
 fn a_rebuilt_log_is_named_until_it_can_move_back() {
     let nodes = in_plugin(1);
-    spoil(place(&nodes, 1, 4));
+    spoil(position_of(&nodes, 1, 4));
     fs::write(nodes.path(1, "opens-nothing"), "").expect("written");
     nodes.run("cluster scrub t --give-up", "");
     nodes.wait("it is named", || nodes.status(1).contains("Node 1 cannot move the log of t-0 from segment to cold"));

@@ -1,6 +1,6 @@
 //! Replicas whose leader lacks acknowledged records, and reading with too few replicas after a crash.
 
-use super::{healthy, place, spoil};
+use super::{healthy, position_of, spoil};
 use crate::broker::{batch, sealed};
 use crate::isolation::nodes::{ISOLATED, Nodes, PROGRAM};
 use chronik_core::problems::Kind;
@@ -90,17 +90,17 @@ async fn committed_records_are_named_if_only_a_damaged_log_had_them() {
     let watermarks = nodes.path(first, "data/watermarks.json");
     nodes.wait("the watermark is stored", || fs::read_to_string(&watermarks).is_ok_and(|it| it.contains(",3]]")));
     kill(&nodes, first);
-    fs::write(place(&nodes, first, 0).0.with_file_name("control"), [0xff; 100]).expect("written");
+    fs::write(position_of(&nodes, first, 0).0.with_file_name("control"), [0xff; 100]).expect("written");
     nodes.start(second);
     until_alone_in_sync(&nodes, second).await;
     nodes.start(first);
     nodes.wait("the offsets are named", || nodes.status(second).contains("could not keep offsets 1 to 2"));
     nodes.wait_for_log(first, "a directory with the suffix .damaged");
 
-    let problem = nodes.shows(second, Kind::RemainsKept, "chronik log discard").to_string();
+    let problem = nodes.shows(second, Kind::LogQuarantined, "chronik log discard").to_string();
     assert!(problem.contains("the last copy of offsets 1 to 2."), "{problem}");
     read_and_discard(&problem);
-    nodes.ends(Kind::RemainsKept);
+    nodes.ends(Kind::LogQuarantined);
 }
 
 #[tokio::test]
@@ -111,7 +111,7 @@ async fn a_replica_keeps_its_log_if_a_cleanly_elected_leader_lacks_committed_rec
     kill(&nodes, second);
     until_alone_in_sync(&nodes, first).await;
     kill(&nodes, first);
-    spoil(place(&nodes, first, 0));
+    spoil(position_of(&nodes, first, 0));
     // With this file, the node would know of its loss. It may not have written one yet.
     _ = fs::remove_file(nodes.path(first, "data/watermarks.json"));
     nodes.start(first);
@@ -119,7 +119,7 @@ async fn a_replica_keeps_its_log_if_a_cleanly_elected_leader_lacks_committed_rec
     nodes.wait("the offsets are named", || nodes.status(first).contains("lacks committed records: offsets 0 to 0"));
 
     kill(&nodes, second);
-    let (segment, _) = place(&nodes, second, 0);
+    let (segment, _) = position_of(&nodes, second, 0);
     fs::rename(segment.parent().expect("its log"), nodes.path(second, "moved")).expect("moved");
     nodes.start(second);
     nodes.wait("the node answers", || nodes.status(second).contains("problems"));

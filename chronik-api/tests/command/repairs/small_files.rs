@@ -1,7 +1,7 @@
 //! Small files of a data directory that are damaged, missing or outdated.
 
 use super::*;
-use chronik_replicas::engines::notes::{CREATED_LOGS, LOST_ENDS, MARKED_LOGS, NOTES, WATERMARKS};
+use chronik_replicas::engines::state_files::{CREATED_LOGS, IDENTIFIED_LOGS, LOST_ENDS, STATE_FILES, WATERMARKS};
 
 /// A single broker with one record, the directory of its log, and the log's name.
 fn with_log() -> (Nodes, PathBuf, String) {
@@ -10,7 +10,7 @@ fn with_log() -> (Nodes, PathBuf, String) {
     nodes.start_all();
     nodes.run("topic create t", "");
     write(&nodes, 0..1);
-    let directory = place(&nodes, 1, 0).0.parent().expect("a directory").to_owned();
+    let directory = position_of(&nodes, 1, 0).0.parent().expect("a directory").to_owned();
     let name = directory.file_name().expect("a name").to_string_lossy().into_owned();
     (nodes, directory, name)
 }
@@ -28,11 +28,13 @@ fn set_lost_ends(nodes: &Nodes, content: Value) {
 }
 
 #[test]
-fn each_damaged_note_is_named_until_the_remedy_is_followed() {
+fn each_damaged_state_file_is_named_until_the_remedy_is_followed() {
     let (mut nodes, ..) = with_log();
-    while_stopped(&mut nodes, |nodes| NOTES.iter().for_each(|name| fs::write(file(nodes, name), "").expect("emptied")));
+    while_stopped(&mut nodes, |nodes| {
+        STATE_FILES.iter().for_each(|name| fs::write(file(nodes, name), "").expect("emptied"))
+    });
     // Only the nodes of a cluster use the stored watermarks.
-    for name in NOTES.iter().filter(|name| **name != WATERMARKS) {
+    for name in STATE_FILES.iter().filter(|name| **name != WATERMARKS) {
         wait_for_status(&nodes, &format!("has found the file {name}"));
     }
     nodes.wait("all are written again", || !nodes.status(1).contains("writes it again"));
@@ -47,7 +49,7 @@ fn each_damaged_note_is_named_until_the_remedy_is_followed() {
 fn a_missing_log_stays_offline_if_a_list_of_logs_is_damaged() {
     let wrong_bit: fn(PathBuf) = |path| spoil((path, 30));
     let removal: fn(PathBuf) = |path| fs::remove_file(path).expect("removed");
-    for (name, damage) in [(CREATED_LOGS, wrong_bit), (CREATED_LOGS, removal), (MARKED_LOGS, wrong_bit)] {
+    for (name, damage) in [(CREATED_LOGS, wrong_bit), (CREATED_LOGS, removal), (IDENTIFIED_LOGS, wrong_bit)] {
         let (mut nodes, log, _) = with_log();
         while_stopped(&mut nodes, |nodes| {
             damage(file(nodes, name));
@@ -67,7 +69,7 @@ fn an_outdated_list_of_lost_ends_truncates_nothing_and_forgets_former_logs() {
     let (mut nodes, _, log) = with_log();
     let former = format!("{}-0", "7".repeat(32));
     write(&nodes, 1..3);
-    let (segment, length) = place(&nodes, 1, 2);
+    let (segment, length) = position_of(&nodes, 1, 2);
     while_stopped(&mut nodes, |nodes| {
         shorten((segment.clone(), length));
         set_lost_ends(nodes, json!([log, former]));

@@ -40,7 +40,7 @@ fn assert_refused(response: &Response, status: u16, code: u32, part: &str) {
 
 /// One field of each result in an answer.
 fn column(answer: &Value, field: &str) -> Value {
-    answer["offsets"].as_array().expect("offsets").iter().map(|placed| placed[field].clone()).collect()
+    answer["offsets"].as_array().expect("offsets").iter().map(|entry| entry[field].clone()).collect()
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -113,8 +113,8 @@ async fn each_format_stores_its_bytes() {
     let before = now_ms();
     for (offset, (format, record, key, value)) in cases.into_iter().enumerate() {
         let response = send(&broker, v2("/topics/t", format, format!(r#"{{"records":[{record}]}}"#)));
-        let placed = json!({"partition": 0, "offset": offset, "error_code": null, "error": null, "result": "stored"});
-        assert_eq!(body(&response, 200), json!({"offsets": [placed], "key_schema_id": null, "value_schema_id": null}));
+        let entry = json!({"partition": 0, "offset": offset, "error_code": null, "error": null, "result": "stored"});
+        assert_eq!(body(&response, 200), json!({"offsets": [entry], "key_schema_id": null, "value_schema_id": null}));
         assert!(response.head.contains("application/vnd.kafka.v2+json") && response.head.contains("content-length"));
         let last = stored(&mut client, "t", 0).await.remove(offset);
         assert_eq!((last.key.as_deref(), last.value.as_deref()), (key, value), "{record}");
@@ -137,7 +137,7 @@ async fn each_format_stores_its_bytes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn offsets_name_the_place_of_each_record_also_in_several_batches() {
+async fn offsets_name_the_position_of_each_record_also_in_several_batches() {
     let (broker, mut client) = with_topic(3, &[("max.message.bytes", "500")], |_| {}).await;
     let record = |number: i32| match number % 3 {
         0 => json!({"key": format!("k{number}"), "value": format!("{number:0100}")}),

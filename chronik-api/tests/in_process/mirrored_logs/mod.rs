@@ -65,12 +65,12 @@ fn keyed(key: &str, value: &str) -> Batch {
 
 /// Numbers batches from `first` on.
 fn from(first: i64, batches: impl IntoIterator<Item = Batch>) -> Vec<Batch> {
-    let place = |next: &mut i64, batch| {
+    let rebase = |next: &mut i64, batch| {
         let batch = at(*next, batch);
         *next = batch.header.next_offset().0;
         Some(batch)
     };
-    batches.into_iter().scan(first, place).collect()
+    batches.into_iter().scan(first, rebase).collect()
 }
 
 /// A mirrored topic with one partition, and the client that copies to it.

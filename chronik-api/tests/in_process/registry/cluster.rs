@@ -44,7 +44,7 @@ impl Cluster {
     /// Registers a first schema, and returns the leader and the other nodes.
     async fn roles(&self) -> [i32; 3] {
         let mut first = self.at(1).await;
-        assert_eq!(first.place(register("first", record(&[]))).await, Ok((1, 1)));
+        assert_eq!(first.id_and_version(register("first", record(&[]))).await, Ok((1, 1)));
         let mut leader = -1;
         until("all replicas are in sync", async || {
             let partition = first.topic().await.and_then(|mut topic| topic.partitions.pop()).unwrap_or_default();
@@ -80,7 +80,7 @@ async fn every_node_finds_a_new_schema_at_once_and_another_one_takes_over() {
         let registered = cluster.at(writer).await.json(register(&subject, record(&[&format!("f{id}:int")]))).await;
         for reader in &mut readers {
             assert_eq!(reader.json(by_id(id)).await["schema"], registered["schema"]);
-            assert_eq!(reader.place(version(&subject, LATEST)).await, Ok((id, 1)));
+            assert_eq!(reader.id_and_version(version(&subject, LATEST)).await, Ok((id, 1)));
         }
     }
     let mut registry = cluster.at(second).await;
@@ -94,7 +94,7 @@ async fn every_node_finds_a_new_schema_at_once_and_another_one_takes_over() {
     );
 
     cluster.stop(leader).await;
-    assert_eq!(registry.place(register("later", record(&["later:int"]))).await, Ok((5, 1)));
+    assert_eq!(registry.id_and_version(register("later", record(&["later:int"]))).await, Ok((5, 1)));
     assert_eq!(cluster.at(third).await.json(subjects()).await, json!(["first", "later", "s2", "s3"]));
     cluster.end().await;
 }

@@ -54,12 +54,16 @@ async fn each_level_compares_its_versions_in_its_directions() {
         assert!(why.message.contains(part), "{part}: {why}");
     }
     assert_eq!(
-        registry.place(register("a", record(&["first:int", "both:int"]))).await,
+        registry.id_and_version(register("a", record(&["first:int", "both:int"]))).await,
         Ok((1, 1)),
         "it is not compared"
     );
     registry.json(Request::DeleteVersion { subject: "a".into(), version: 1, permanent: false }).await;
-    assert_eq!(registry.place(register("a", candidates[2].clone())).await, Ok((3, 3)), "deleted versions do not count");
+    assert_eq!(
+        registry.id_and_version(register("a", candidates[2].clone())).await,
+        Ok((3, 3)),
+        "deleted versions do not count"
+    );
     broker.stop().await;
 }
 
@@ -68,7 +72,7 @@ async fn only_versions_of_the_same_group_are_compared() {
     let (broker, mut registry) = Registry::start().await;
     registry.configure("", json!({"compatibilityGroup": "major"})).await;
     let of = |major: i32, field: &str| with(record(&[field]), "metadata", json!({"properties": {"major": major}}));
-    for (schema, place) in [
+    for (schema, id_and_version) in [
         (of(1, "a:int"), Ok((1, 1))),
         (of(1, "b:int"), Err(code::INCOMPATIBLE)),
         (of(2, "b:int"), Ok((2, 2))),
@@ -77,7 +81,7 @@ async fn only_versions_of_the_same_group_are_compared() {
         // It inherits the group 1.
         (record(&["b:long"]), Err(code::INCOMPATIBLE)),
     ] {
-        assert_eq!(registry.place(register("a", schema.clone())).await, place, "{schema}");
+        assert_eq!(registry.id_and_version(register("a", schema.clone())).await, id_and_version, "{schema}");
     }
     broker.stop().await;
 }
@@ -107,15 +111,23 @@ async fn an_imported_subject_with_an_invalid_name_or_default_gets_new_versions()
         let [old, new] = ["", more].map(|more| json!({"schemaType": format, "schema": text.replace('…', more)}));
         let subject = format!("s{id}");
         if format != "PROTOBUF" {
-            assert_eq!(registry.place(register(&subject, new.clone())).await, Err(code::INVALID_SCHEMA), "{text}");
+            assert_eq!(
+                registry.id_and_version(register(&subject, new.clone())).await,
+                Err(code::INVALID_SCHEMA),
+                "{text}"
+            );
         }
         registry.json(set_mode(&subject, "IMPORT")).await;
-        assert_eq!(registry.place(register(&subject, with(old, "id", id.into()))).await, Ok((id, 1)), "{text}");
+        assert_eq!(
+            registry.id_and_version(register(&subject, with(old, "id", id.into()))).await,
+            Ok((id, 1)),
+            "{text}"
+        );
         registry.json(set_mode(&subject, "READWRITE")).await;
-        assert_eq!(registry.place(register(&subject, new)).await, Ok((id + 1, 2)), "{text}");
+        assert_eq!(registry.id_and_version(register(&subject, new)).await, Ok((id + 1, 2)), "{text}");
     }
-    assert_eq!(registry.place(register("s20", record(&["b-b:int"]))).await, Err(code::INCOMPATIBLE));
+    assert_eq!(registry.id_and_version(register("s20", record(&["b-b:int"]))).await, Err(code::INCOMPATIBLE));
     registry.json(register("valid", record(&[]))).await;
-    assert_eq!(registry.place(register("valid", record(&["b-b:int=0"]))).await, Err(code::INVALID_SCHEMA));
+    assert_eq!(registry.id_and_version(register("valid", record(&["b-b:int=0"]))).await, Err(code::INVALID_SCHEMA));
     broker.stop().await;
 }

@@ -109,7 +109,7 @@ impl Registry {
     }
 
     /// The id and the version in the answer, or the error code.
-    async fn place(&mut self, request: Request) -> Result<(i32, i32), u32> {
+    async fn id_and_version(&mut self, request: Request) -> Result<(i32, i32), u32> {
         match self.ask(request).await.map_err(|why| why.error_code)? {
             Answer::Schema(Schema { id: Some(id), version: Some(version), .. }) => Ok((id, version)),
             other => panic!("{other:?}"),
@@ -138,7 +138,7 @@ async fn a_registry_that_is_off_names_its_key_and_refused_writes_create_no_topic
 
     let (broker, mut registry) = Registry::start().await;
     assert_eq!(registry.json(subjects()).await, json!([]));
-    assert_eq!(registry.place(register("a", json!({"schema": "{"}))).await, Err(code::INVALID_SCHEMA));
+    assert_eq!(registry.id_and_version(register("a", json!({"schema": "{"}))).await, Err(code::INVALID_SCHEMA));
     assert_eq!(registry.refusal(delete("a", false)).await.error_code, code::SUBJECT_NOT_FOUND);
     assert_eq!(registry.topic().await, None);
     broker.stop().await;
@@ -151,7 +151,7 @@ async fn schemas_and_settings_survive_a_restart_and_no_client_writes_to_their_to
     let mut registry = Registry::at(&broker).await;
     let first = registry.json(register("a", record(&[]))).await;
     registry.configure("a", json!({"compatibility": "FULL"})).await;
-    assert_eq!(registry.place(register("b", record(&["b:int"]))).await, Ok((2, 1)));
+    assert_eq!(registry.id_and_version(register("b", record(&["b:int"]))).await, Ok((2, 1)));
     for permanent in [false, true] {
         registry.json(delete("b", permanent)).await;
     }
@@ -168,7 +168,7 @@ async fn schemas_and_settings_survive_a_restart_and_no_client_writes_to_their_to
     assert_eq!(registry.json(version("a", LATEST)).await, first);
     let config = registry.json(Request::Config { subject: "a".into(), default_to_global: false }).await;
     assert_eq!(config, json!({"compatibilityLevel": "FULL"}));
-    assert_eq!(registry.place(register("c", record(&["c:int"]))).await, Ok((3, 1)));
+    assert_eq!(registry.id_and_version(register("c", record(&["c:int"]))).await, Ok((3, 1)));
     broker.stop().await;
 }
 
@@ -179,7 +179,7 @@ async fn of_concurrent_registrations_that_contradict_each_other_one_succeeds() {
     for client in 0..12 {
         let mut registry = Registry::at(&broker).await;
         let schema = record(&[&format!("f{}:int", client % 4)]);
-        tasks.push(tokio::spawn(async move { registry.place(register("a", schema)).await }));
+        tasks.push(tokio::spawn(async move { registry.id_and_version(register("a", schema)).await }));
     }
     let mut results = Vec::new();
     for task in tasks {
@@ -191,7 +191,7 @@ async fn of_concurrent_registrations_that_contradict_each_other_one_succeeds() {
         [[Ok((1, 1)); 3], [Err(code::INCOMPATIBLE); 3], [Err(code::INCOMPATIBLE); 3], [Err(code::INCOMPATIBLE); 3]]
             .concat()
     );
-    assert_eq!(registry.place(version("a", LATEST)).await, Ok((1, 1)));
+    assert_eq!(registry.id_and_version(version("a", LATEST)).await, Ok((1, 1)));
     broker.stop().await;
 }
 

@@ -69,8 +69,8 @@ async fn sealed_segments_are_sent_as_files_with_the_state_of_their_producers() {
         let mut builder = Builder::new(Timestamp(1)).idempotent(ProducerId(1), 0, 9);
         builder.push(&RecordOut::default());
         let again = cluster.replica(2).append(CheckedBatch::trusted(builder.build()), Acks::None, cluster.clock.now());
-        let (placed, _) = again.expect("it leads");
-        assert_eq!((placed.found, placed.base_offset), (chronik_core::driver::Found::Duplicate, Offset(19)));
+        let (info, _) = again.expect("it leads");
+        assert_eq!((info.found, info.base_offset), (chronik_core::driver::Found::Duplicate, Offset(19)));
     }
 }
 

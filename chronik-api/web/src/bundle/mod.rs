@@ -8,7 +8,7 @@
 pub mod recent_lines;
 mod secrets;
 
-pub use secrets::note_secrets;
+pub use secrets::record_secrets;
 
 use crate::metrics::exposition::Exposition;
 use crate::metrics::formats::Format;
@@ -61,7 +61,7 @@ pub struct Bundle {
 
 impl Bundle {
     pub fn new(config: &Config, sampler: Arc<Sampler>, exposition: Exposition) -> Arc<Self> {
-        note_secrets(config);
+        record_secrets(config);
         Arc::new(Self { config: config.clone(), sampler, exposition, collecting: Default::default() })
     }
 

@@ -36,7 +36,7 @@ const GIVEN_BYTES_MAX: usize = 32 << 20;
 static GIVEN: Mutex<Option<BTreeSet<String>>> = Mutex::new(Some(BTreeSet::new()));
 
 /// Keeps the secrets of a configuration out of all later bundles. Call it before the configuration is used. Reads files.
-pub fn note_secrets(config: &Config) {
+pub fn record_secrets(config: &Config) {
     let files = [&config.admin.token_file, &config.admin.metrics_token_file, &config.remote.credentials_file];
     let read = |path: PathBuf| std::fs::File::open(path).and_then(chronik_core::text::read_file).ok();
     let named = std::env::vars_os().filter(|(name, _)| FILE_VARIABLES.iter().any(|known| name == known));
@@ -65,7 +65,7 @@ pub(super) struct Secrets {
 impl Secrets {
     /// Reads files.
     pub fn of_process(config: &Config, shareable: &Shareable) -> io::Result<Self> {
-        note_secrets(config);
+        record_secrets(config);
         let too_many = || io::Error::other("it was given too many secrets to remove them all: restart it");
         let given = lock(&GIVEN).clone().ok_or_else(too_many)?;
         let variables = std::env::vars_os().filter(|(name, _)| !PLAIN_VARIABLES.iter().any(|plain| name == plain));
@@ -112,7 +112,7 @@ impl Secrets {
         }
     }
 
-    pub fn remove_in(&self, value: &mut Value) {
+    pub(crate) fn remove_in(&self, value: &mut Value) {
         match value {
             Value::String(text) => *text = self.remove(text),
             Value::Array(items) => items.iter_mut().for_each(|item| self.remove_in(item)),

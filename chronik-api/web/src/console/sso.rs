@@ -100,7 +100,7 @@ pub(super) async fn finish(console: Arc<Console>, request: Request) -> Answer {
         console.broker.metrics.authentication_failures.one();
         return to_login_form(&console, "state");
     };
-    let Some(_turn) = provider.turn(peer.ip()).await else {
+    let Some(_permit) = provider.permit(peer.ip()).await else {
         tracing::warn!(client = %peer.ip(), "a single sign-on has waited too long for others: check the provider");
         return to_login_form(&console, "provider");
     };

@@ -56,7 +56,7 @@ impl Claims {
         self.get("_claim_names").is_some_and(|names| names.get(name).is_some())
     }
 
-    pub fn add_user_info(&mut self, user_info: Value) -> Result<(), BadClaims> {
+    pub(crate) fn add_user_info(&mut self, user_info: Value) -> Result<(), BadClaims> {
         if user_info["sub"] != self.token["sub"] {
             return Err(BadClaims::OtherPerson);
         }

@@ -112,7 +112,7 @@ impl Provider {
     }
 
     /// Waits until a login from this address may continue. `None` if that takes too long.
-    pub async fn turn(&self, address: IpAddr) -> Option<(OwnedSemaphorePermit, SemaphorePermit<'_>)> {
+    pub async fn permit(&self, address: IpAddr) -> Option<(OwnedSemaphorePermit, SemaphorePermit<'_>)> {
         let waiting = async {
             let of_address = self.logins_of_address.of(&failures::network(address)).acquire_owned().await.ok()?;
             tokio::time::sleep(LOGIN_PAUSE).await;
@@ -122,7 +122,7 @@ impl Provider {
     }
 
     /// Where people log in.
-    pub async fn login_url(&self) -> Result<String, ProviderError> {
+    pub(crate) async fn login_url(&self) -> Result<String, ProviderError> {
         Ok(self.description().await?.0.authorization_endpoint.clone())
     }
 
@@ -148,8 +148,13 @@ impl Provider {
     }
 
     /// Exchanges a code for tokens. Returns them unchecked, with the provider's present keys. The caller has a
-    /// [`Self::turn`].
-    pub async fn redeem(&self, code: &str, verifier: &str, callback: &str) -> Result<(Tokens, KeySet), ProviderError> {
+    /// [`Self::permit`].
+    pub(crate) async fn redeem(
+        &self,
+        code: &str,
+        verifier: &str,
+        callback: &str,
+    ) -> Result<(Tokens, KeySet), ProviderError> {
         let (description, access) = &*self.description().await?;
         let secret = self.secret().await?;
         let mut request = Builder::new().method(Method::POST).header(CONTENT_TYPE, "application/x-www-form-urlencoded");
@@ -184,7 +189,7 @@ impl Provider {
     }
 
     /// The claims that the UserInfo endpoint has of a person. `None` if the provider offers none.
-    pub async fn user_info(&self, tokens: &Tokens) -> Result<Option<serde_json::Value>, ProviderError> {
+    pub(crate) async fn user_info(&self, tokens: &Tokens) -> Result<Option<serde_json::Value>, ProviderError> {
         let (description, access) = &*self.description().await?;
         let Some((url, token)) = description.userinfo_endpoint.as_ref().zip(tokens.access_token.as_ref()) else {
             return Ok(None);

@@ -16,7 +16,7 @@ const DISCARD_WITHIN: Duration = Duration::from_secs(1);
 /// Bodies up to this size take nothing from a budget, so that large ones cannot block them. The number of connections bounds them.
 pub const SMALL_BYTES: usize = 16 * 1024;
 /// The memory that a request needs for each byte of its body: the growing buffer, and the parsed form.
-pub const MEMORY_PER_BYTE: usize = 3;
+pub(crate) const MEMORY_PER_BYTE: usize = 3;
 
 /// The body that a route takes.
 #[derive(Clone, Copy)]
@@ -37,7 +37,7 @@ impl Takes {
     }
 
     /// With a budget, the body takes memory from it as its bytes arrive, and until it is dropped.
-    pub async fn read_with(
+    pub(crate) async fn read_with(
         self,
         headers: &HeaderMap,
         mut body: Incoming,
@@ -92,12 +92,12 @@ impl Takes {
 }
 
 /// `Content-Type` without its parameters. Empty if there is none.
-pub fn media_type(headers: &HeaderMap) -> &str {
+pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     headers.get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok()?.split(';').next()).unwrap_or_default().trim()
 }
 
 /// For a request that is refused before its body is read.
-pub fn leave_unread(headers: &HeaderMap, body: Incoming) {
+pub(crate) fn leave_unread(headers: &HeaderMap, body: Incoming) {
     // With this header, the client waits before it sends the body.
     if !headers.contains_key(EXPECT) && !body.is_end_stream() {
         discard(body);
@@ -110,7 +110,7 @@ fn discard(mut body: Incoming) {
 }
 
 /// The body of a response. It takes memory from the budget until the client has read it.
-pub fn with_memory(mut bytes: Vec<u8>, memory: &MemoryBudget) -> Result<Bytes, Error> {
+pub(crate) fn with_memory(mut bytes: Vec<u8>, memory: &MemoryBudget) -> Result<Bytes, Error> {
     if bytes.len() <= SMALL_BYTES {
         return Ok(bytes.into());
     }

@@ -49,7 +49,7 @@ impl Origins {
     }
 
     /// IP addresses are always accepted, since DNS rebinding needs a name.
-    pub fn is_own_host(&self, host: &str) -> bool {
+    pub(crate) fn is_own_host(&self, host: &str) -> bool {
         let name = match host.strip_prefix('[') {
             Some(v6) => return v6.split_once(']').is_some_and(|(address, _)| address.parse::<IpAddr>().is_ok()),
             None => host.rsplit_once(':').map_or(host, |(name, _)| name),

@@ -23,8 +23,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-pub const BASIC: &str = "Basic realm=\"chronik\"";
-pub const BEARER: &str = "Bearer realm=\"chronik\"";
+pub(crate) const BASIC: &str = "Basic realm=\"chronik\"";
+pub(crate) const BEARER: &str = "Bearer realm=\"chronik\"";
 
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 /// A response whose body is complete or a stream.

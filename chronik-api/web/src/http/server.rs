@@ -34,7 +34,7 @@ pub const HEAD_BYTES_MAX: usize = 16 * 1024;
 #[cfg(target_os = "linux")]
 const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// The maximum number of header lines.
-pub const HEADERS_MAX: usize = 64;
+pub(crate) const HEADERS_MAX: usize = 64;
 
 /// The timeouts that depend on the routes of a port.
 pub struct Timeouts {
@@ -49,7 +49,7 @@ pub struct Timeouts {
 }
 
 impl Timeouts {
-    pub const USUAL: Self = Self {
+    pub(crate) const USUAL: Self = Self {
         body: Duration::from_secs(10),
         life: Duration::from_secs(600),
         finish: Duration::from_secs(1),
@@ -85,19 +85,19 @@ pub async fn accept<S: Service>(
         match accepted {
             Ok((socket, peer)) => {
                 if by_address.len() > 2 * tasks.len() {
-                    by_address.retain(|_, place| Arc::strong_count(place) > 1);
+                    by_address.retain(|_, slot| Arc::strong_count(slot) > 1);
                 }
-                let place = by_address.entry(peer.ip()).or_default();
-                let of_address = Arc::strong_count(place) - 1;
+                let slot = by_address.entry(peer.ip()).or_default();
+                let of_address = Arc::strong_count(slot) - 1;
                 // Connections above a limit are closed without a response. Clients retry, and a queue would need another limit.
                 if tasks.len() >= connections_max || of_address >= router.service.connections_of_address_max() {
                     let (client, open) = (peer.ip(), tasks.len());
                     tracing::warn!(target: LOGGER, %client, open, of_address, "{name} has too many connections, and closes a new one");
                     continue;
                 }
-                let place = place.clone();
+                let slot = slot.clone();
                 let connection = serve(name, socket, credentials.clone(), router.clone(), stopping.clone());
-                tasks.spawn(connection.map(move |()| drop(place)));
+                tasks.spawn(connection.map(move |()| drop(slot)));
             }
             Err(why) => {
                 // The most likely cause is a lack of file descriptors. An immediate retry would spin.

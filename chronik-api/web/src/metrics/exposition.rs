@@ -248,7 +248,7 @@ impl Scrape {
 
     fn storage(&self, out: &mut Families<'_>) -> fmt::Result {
         let Some(usage) = self.snapshot.storage else { return Ok(()) };
-        let phases = self.snapshot.second_logs.iter().map(|(phase, logs)| ([("phase", *phase)], *logs));
+        let phases = self.snapshot.future_logs.iter().map(|(phase, logs)| ([("phase", *phase)], *logs));
         out.gauges("chronik_second_logs", "Logs of shadows and of moves to another storage engine", phases)?;
         out.gauge("chronik_storage_logs", "Logs the engine keeps", usage.logs)?;
         out.gauge("chronik_stray_logs", "Logs that the metadata does not name", self.snapshot.stray_logs)?;
@@ -262,7 +262,7 @@ impl Scrape {
 
         out.gauge("chronik_storage_bytes", "Bytes the logs occupy", usage.bytes)?;
         let help = "Bytes of soft-deleted topics and records";
-        out.gauge("chronik_storage_kept_bytes", help, self.snapshot.kept_bytes)?;
+        out.gauge("chronik_storage_kept_bytes", help, self.snapshot.soft_deleted_bytes)?;
         out.gauge("chronik_storage_memory_bytes", "Memory held for logs", usage.memory_bytes)?;
         let help = "Writes of records that bypassed the page cache";
         out.counter("chronik_storage_direct_writes", help, chronik_storage_segment::direct_writes())?;
@@ -288,7 +288,7 @@ impl Scrape {
         out.gauge("chronik_offline_partitions", "Partitions whose log failed", count(|sample| sample.offline))?;
         let (shown, omitted) = worst(all, PARTITIONS_MAX, |it| {
             let compaction = it.compaction.unwrap_or_default();
-            let alerts = (it.offline, it.under_min_isr, compaction.obstacle.is_some(), compaction.due_for);
+            let alerts = (it.offline, it.under_min_isr, compaction.blocker.is_some(), compaction.due_for);
             (alerts, it.under_replicated, it.leads, it.follower_lag, it.log_bytes)
         });
         out.gauge("chronik_partitions_omitted", "Partitions too many to be shown one by one", omitted)?;
@@ -325,11 +325,11 @@ impl Scrape {
         out.gauges("chronik_compaction_due_seconds", "For how long the log has been due for compaction", due)?;
         let saved = all.iter().map(|(labels, log)| (labels.clone(), log.saved_bytes));
         out.counters("chronik_compaction_saved_bytes", "Bytes by which compaction made the log smaller", saved)?;
-        let obstacles = all.iter().filter_map(|([topic, partition], log)| {
-            let reason = ("reason", log.obstacle?.name().to_owned());
+        let blockers = all.iter().filter_map(|([topic, partition], log)| {
+            let reason = ("reason", log.blocker?.name().to_owned());
             Some(([topic.clone(), partition.clone(), reason], 1))
         });
-        out.gauges("chronik_compaction_blocked", "1 if the log cannot be compacted, with the reason", obstacles)
+        out.gauges("chronik_compaction_blocked", "1 if the log cannot be compacted, with the reason", blockers)
     }
 
     fn throttles(&self, out: &mut Families<'_>) -> fmt::Result {
@@ -371,9 +371,10 @@ impl Scrape {
         out.gauge("chronik_brokers_fenced", help, cluster.brokers_fenced)?;
         let help = "Partitions of the cluster that nobody can write to or read from";
         out.gauge("chronik_partitions_without_leader", help, cluster.partitions_without_leader)?;
-        let obstacles = cluster.obstacles.iter().map(|(reason, applies)| ([("reason", *reason)], i64::from(*applies)));
+        let demotion_reasons =
+            cluster.demotion_reasons.iter().map(|(reason, applies)| ([("reason", *reason)], i64::from(*applies)));
         let help = "1 if other brokers should lead this one's partitions for this reason";
-        out.gauges("chronik_leadership_obstacle", help, obstacles)?;
+        out.gauges("chronik_leadership_obstacle", help, demotion_reasons)?;
         let down = cluster.sessions_down.iter().map(|(plane, count)| ([("plane", *plane)], *count));
         out.gauges("chronik_sessions_down", "Nodes that this one has no connection to", down)?;
         let links = cluster.links.iter().map(|link| {

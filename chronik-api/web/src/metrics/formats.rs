@@ -46,7 +46,7 @@ fn quality(accept: &str, kind: &str) -> f32 {
 }
 
 /// An OpenMetrics scrape as Prometheus' text.
-pub fn to_text(open_metrics: &str) -> String {
+pub(crate) fn to_text(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len());
     let mut help = None;
     for line in open_metrics.lines() {

@@ -25,6 +25,6 @@ impl ProcessSample {
 }
 
 /// The current time in seconds since 1970. Read once at the start for `process_start_time_seconds`.
-pub fn unix_seconds() -> f64 {
+pub(crate) fn unix_seconds() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0.0, |since| since.as_secs_f64())
 }

@@ -26,7 +26,7 @@ impl View {
         let quorum = self.sampler.observed.quorum();
         // Without a controller, the metadata about fenced brokers and in-sync replicas may be out of date.
         let has_controller = quorum.as_ref().is_none_or(|quorum| quorum.controller.is_some());
-        let shows_status = self.sight.shows_status();
+        let shows_status = self.view_filter.shows_status();
         let mut shown = if shows_status { self.status(quorum.as_ref()) } else { self.addresses() };
         let not_in_sync = if has_controller { self.not_in_sync(shows_status) } else { Vec::new() };
         shown["in_sync_known"] = has_controller.into();
@@ -45,7 +45,7 @@ impl View {
 
     /// What `chronik cluster status` tells, and the latencies.
     fn status(&self, quorum: Option<&Quorum>) -> Value {
-        let (sight, broker, observed) = (&self.sight, &self.sight.broker, &self.sampler.observed);
+        let (view_filter, broker, observed) = (&self.view_filter, &self.view_filter.broker, &self.sampler.observed);
         let sample = &self.recent.now;
         let snapshot = &sample.cluster;
         let image = &snapshot.image;
@@ -55,11 +55,11 @@ impl View {
         let mut moves = Moves::of(broker, image, quorum);
         let mut mirrors = MirrorStatus::all(image, broker.runtime.wall());
         let groups = snapshot.groups().map(|(_, group)| group.name.as_str());
-        let shows = |resource: Resource<'_>| sight.allows(Operation::Describe, resource);
+        let shows = |resource: Resource<'_>| view_filter.allows(Operation::Describe, resource);
         let texts = Texts { problems: &mut problems, disks: &mut disks, mirrors: &mut mirrors };
         if !texts.limit(image, groups, shows) {
-            moves.hindrances.truncate(1);
-            moves.hindrances.fill("A move waits. The reason needs the right Describe on all topics and groups.".into());
+            moves.blockers.truncate(1);
+            moves.blockers.fill("A move waits. The reason needs the right Describe on all topics and groups.".into());
         }
         let mut replicas = BTreeMap::<NodeId, usize>::new();
         let all = image.topics().flat_map(|topic| &topic.partitions).flat_map(|partition| &partition.replicas);
@@ -78,7 +78,7 @@ impl View {
             "links": observed.links().map(|links| links.listed(image)),
             "peers": peers,
             "racks": racks::to_json(&self.recent),
-            "moves": moves::to_json(&moves, snapshot, &self.sampler.drain_starts, sight),
+            "moves": moves::to_json(&moves, snapshot, &self.sampler.drain_starts, view_filter),
             "mirrors": mirrors.iter().take(MIRRORS_MAX).collect::<Vec<_>>(),
             "mirrors_count": mirrors.len(),
             "last_backup": image.last_backup().map(|taken| taken.0),
@@ -89,7 +89,7 @@ impl View {
 
     /// A person gets the address at which their login works.
     fn address(&self, id: NodeId, node: &Node) -> String {
-        match (&self.sight.person, self.recent.now.cluster.image.broker(id)) {
+        match (&self.view_filter.person, self.recent.now.cluster.image.broker(id)) {
             (Some(person), Some(known)) => address(known, &person.kafka_listener),
             _ => node.address.clone(),
         }
@@ -97,7 +97,7 @@ impl View {
 
     /// Why the data of a node is missing.
     pub(super) fn why_silent<'a>(&self, node: &'a Node) -> Option<&'a str> {
-        node.data.as_ref().err().map(|why| self.sight.failure(why, "it does not answer"))
+        node.data.as_ref().err().map(|why| self.view_filter.failure(why, "it does not answer"))
     }
 
     /// `quorum` is `None` for a single broker.
@@ -108,7 +108,7 @@ impl View {
             return Value::Null;
         };
         let state = match &node.data {
-            _ if id == self.sight.broker.node && self.sampler.readiness.get().is_err() => "not ready",
+            _ if id == self.view_filter.broker.node && self.sampler.readiness.get().is_err() => "not ready",
             _ if known.fenced && controller.is_some() => "down",
             Err(_) => "no answer",
             Ok(_) if known.in_controlled_shutdown => "stopping",
@@ -140,12 +140,12 @@ impl View {
         for topic in self.recent.now.cluster.image.topics() {
             for (number, facts) in topic.partitions.iter().enumerate() {
                 let is_in_sync = facts.leader.is_some() && !facts.is_under_replicated();
-                if is_in_sync || !(shows_status || self.sight.shows_topic(&topic.name)) {
+                if is_in_sync || !(shows_status || self.view_filter.shows_topic(&topic.name)) {
                     continue;
                 }
                 let is_writable = facts.leader.is_some() && facts.isr.len() >= facts.in_sync_min(&topic.config);
                 let shown = json!({
-                    "topic": self.sight.name_of(&topic.name),
+                    "topic": self.view_filter.name_of(&topic.name),
                     "partition": number,
                     "leader": facts.leader.map(|leader| leader.0),
                     "replicas": numbers(&facts.replicas),

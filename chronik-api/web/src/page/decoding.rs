@@ -53,7 +53,7 @@ pub(super) struct Decoding {
     topic: String,
     deadline: Instant,
     /// Why records that may be valid were not decoded.
-    pub hindrance: Option<String>,
+    pub blocker: Option<String>,
 }
 
 impl Decoding {
@@ -62,7 +62,7 @@ impl Decoding {
         // As for `chronik consume`. The browser gets the JSON as a text, and so rounds no number.
         let decoder = Decoder::new(Numbers::Plain).with_look_ups_max(LOOK_UPS_MAX);
         let (source, deadline) = (Blocking::new(registry), Instant::now() + DECODE_FOR);
-        Self { source, decoder, topic, deadline, hindrance: None }
+        Self { source, decoder, topic, deadline, blocker: None }
     }
 
     /// The name of the Protobuf message in a part that was just decoded.
@@ -77,12 +77,12 @@ impl Decoding {
     /// `paths` are those of the search.
     pub fn decode(&mut self, record: &Record<'_>, part: Part, paths: &[String]) -> Decoded {
         if Instant::now() > self.deadline {
-            self.hindrance.get_or_insert_with(|| "It took too long.".into());
+            self.blocker.get_or_insert_with(|| "It took too long.".into());
             return Decoded::Plain;
         }
         let decoded = self.decoder.decode_for_paths(&mut self.source, &self.topic, part, record, paths);
         if let Decoded::Failed { why, is_transient: true, .. } = &decoded {
-            self.hindrance.get_or_insert_with(|| why.clone());
+            self.blocker.get_or_insert_with(|| why.clone());
         }
         decoded
     }

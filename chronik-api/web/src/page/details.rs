@@ -8,7 +8,7 @@ use crate::status::shares::GROUPS_MAX;
 use crate::status::uncommitted;
 use chronik_client::groups::GroupMember;
 use chronik_core::ids::LogId;
-use chronik_core::metadata::dead_letters::{Hindrance, LETTERS};
+use chronik_core::metadata::dead_letters::{Blocker, LETTERS};
 use chronik_core::metadata::describe_config::{entries_of_topic, with_real_sources};
 use chronik_core::metadata::features::{DEAD_LETTERS_SINCE, SHARE_VERSION};
 use chronik_core::metadata::{ConfigResource, Topic};
@@ -22,16 +22,16 @@ impl View {
     /// The partitions and configurations of a topic, and the groups that have offsets for it.
     pub(super) fn topic(&self, name: &str) -> Option<Value> {
         let snapshot = &self.recent.now.cluster;
-        let topic = snapshot.image.topic(name).filter(|_| self.sight.shows_topic(name))?;
+        let topic = snapshot.image.topic(name).filter(|_| self.view_filter.shows_topic(name))?;
         let groups = snapshot.groups().filter_map(|(_, group)| self.reader(group, name));
         let mut shown = json!({ "id": topic.id.to_string(), "history": self.throughput.of(name) });
         shown["summary"] = self.topic_summary(topic, &self.recent.totals(topic));
         shown["partitions"] = self.partitions(topic).into();
         shown["groups"] = groups.take(GROUPS_MAX).collect();
-        if self.sight.allows(Operation::DescribeConfigs, Resource::Topic(name)) {
+        if self.view_filter.allows(Operation::DescribeConfigs, Resource::Topic(name)) {
             self.add_configs(&mut shown, name);
         }
-        self.sight.add_rights(&mut shown, Resource::Topic(name));
+        self.view_filter.add_rights(&mut shown, Resource::Topic(name));
         Some(shown)
     }
 
@@ -46,12 +46,12 @@ impl View {
                 "partition": partition,
                 "leader": facts.leader.map(|leader| leader.0),
                 "replicas": numbers(&facts.replicas),
-                "adding": numbers(facts.adding.iter().filter(|_| self.sight.describes_cluster)),
+                "adding": numbers(facts.adding.iter().filter(|_| self.view_filter.describes_cluster)),
                 "in_sync": numbers(&facts.isr),
                 "start": log.map(|log| log.start),
                 "end": log.map(|log| log.end),
-                "bytes": self.sight.bytes(log.map(|log| log.bytes)),
-                "remote_bytes": self.sight.bytes(snapshot.image.tier(topic, partition).map(|tier| tier.head.bytes)),
+                "bytes": self.view_filter.bytes(log.map(|log| log.bytes)),
+                "remote_bytes": self.view_filter.bytes(snapshot.image.tier(topic, partition).map(|tier| tier.head.bytes)),
                 "records_per_second": rate.map(|rate| rate.records),
                 "why": leader.and_then(|node| self.why_silent(node)),
             })
@@ -63,7 +63,7 @@ impl View {
     fn reader(&self, group: &Group, topic: &str) -> Option<Value> {
         let snapshot = &self.recent.now.cluster;
         let of_topic = Vec::from_iter(group.progress.iter().filter(|((name, _), _)| name == topic));
-        if of_topic.is_empty() || !self.sight.shows_group(&group.name) {
+        if of_topic.is_empty() || !self.view_filter.shows_group(&group.name) {
             return None;
         }
         let lags = of_topic.iter().map(|((_, partition), at)| Some(at.lag_to(snapshot.end(topic, *partition)??)));
@@ -88,7 +88,8 @@ impl View {
         entries.retain(|entry| entry.is_listed());
         entries.sort_by(|one, other| one.name.cmp(&other.name));
         // The metadata also has values that clients are not told.
-        let is_shown = |name: &str| self.sight.person.is_none() || entries.iter().any(|entry| *entry.name == *name);
+        let is_shown =
+            |name: &str| self.view_filter.person.is_none() || entries.iter().any(|entry| *entry.name == *name);
         let own = own.iter().filter(|(name, _)| is_shown(name));
         shown["configs"] = own.map(|(name, value)| (name.to_string(), json!(value))).collect();
         let effective = entries.iter().map(|entry| {
@@ -96,7 +97,7 @@ impl View {
             json!({ "name": entry.name, "value": entry.value, "source": source })
         });
         shown["effective_configs"] = effective.collect();
-        let broker = &self.sight.broker;
+        let broker = &self.view_filter.broker;
         shown["validation"] = json!(broker.metadata.image().topic(topic).map(|it| schemas::validation(broker, it)));
     }
 
@@ -104,11 +105,11 @@ impl View {
     pub(super) fn group(&self, name: &str, described: &Described) -> Option<Value> {
         let snapshot = &self.recent.now.cluster;
         let (coordinator, whole) = snapshot.groups().find(|(_, group)| group.name == name)?;
-        let seen = self.sight.group(coordinator, whole)?;
+        let seen = self.view_filter.group(coordinator, whole)?;
         let group = &*seen.group;
         let members = described.iter().flat_map(|members| &members.all);
         let assigned = members.flat_map(|member| &member.partitions).map(|(topic, _)| topic.as_str());
-        let assigned = BTreeSet::from_iter(assigned.filter(|topic| self.sight.shows_topic(topic)));
+        let assigned = BTreeSet::from_iter(assigned.filter(|topic| self.view_filter.shows_topic(topic)));
         let without_offset = uncommitted::find(snapshot, group, &uncommitted::topics_of(group) | &assigned);
         let partitions = group.progress.iter().filter_map(|(at @ (topic, partition), progress)| {
             let end = snapshot.end(topic, *partition)?;
@@ -128,23 +129,25 @@ impl View {
         shown["sample_seconds"] = SAMPLE_EVERY.as_secs().into();
         if seen.is_whole() {
             let history = lock(&self.sampler.history);
-            let is_shown = self.sight.shows_topics(&history.parts(name));
+            let is_shown = self.view_filter.shows_topics(&history.parts(name));
             shown["history"] = json!(if is_shown { history.of(name) } else { Vec::new() });
         } else {
             shown["history"] = json!([]);
             shown["is_partial"] = true.into();
         }
         match described {
-            Ok(members) if self.sight.shows_topics(&members.needed_topics) => {
+            Ok(members) if self.view_filter.shows_topics(&members.needed_topics) => {
                 shown["members"] = members.all.iter().map(|it| member(it, &assigned)).collect();
             }
             Ok(_) => shown["members_why"] = "they use a topic on which you lack the right Describe.".into(),
-            Err(why) => shown["members_why"] = self.sight.failure(why, "the coordinator has not told them.").into(),
+            Err(why) => {
+                shown["members_why"] = self.view_filter.failure(why, "the coordinator has not told them.").into()
+            }
         }
-        if group.is_share() && self.sight.allows(Operation::DescribeConfigs, Resource::Group(name)) {
+        if group.is_share() && self.view_filter.allows(Operation::DescribeConfigs, Resource::Group(name)) {
             shown["dead_letters"] = self.dead_letters(name);
         }
-        self.sight.add_rights(&mut shown, Resource::Group(name));
+        self.view_filter.add_rights(&mut shown, Resource::Group(name));
         Some(shown)
     }
 
@@ -155,16 +158,16 @@ impl View {
         let Some(name) = own.get(LETTERS).map(|name| name.trim()).filter(|name| !name.is_empty()) else {
             return json!({ "topic": null, "hindrances": [] });
         };
-        let settings = &self.sight.broker.config.groups.share;
+        let settings = &self.view_filter.broker.config.groups.share;
         let mut found = Vec::new();
         if image.feature_level(SHARE_VERSION) < DEAD_LETTERS_SINCE {
-            found.push(Hindrance::FeatureLevel);
+            found.push(Blocker::FeatureLevel);
         }
-        let is_visible = self.sight.allows(Operation::DescribeConfigs, Resource::Topic(name));
-        let all = Hindrance::all(name, image.topic(name).map(|topic| &**topic), &settings.dead_letter_prefix);
-        found.extend(all.filter(|hindrance| match hindrance {
-            Hindrance::Prefix(_) => true,
-            Hindrance::Missing => is_visible && !settings.create_dead_letter_topics,
+        let is_visible = self.view_filter.allows(Operation::DescribeConfigs, Resource::Topic(name));
+        let all = Blocker::all(name, image.topic(name).map(|topic| &**topic), &settings.dead_letter_prefix);
+        found.extend(all.filter(|blocker| match blocker {
+            Blocker::Prefix(_) => true,
+            Blocker::Missing => is_visible && !settings.create_dead_letter_topics,
             _ => is_visible,
         }));
         let sentences = found.iter().map(|it| format!("The dead-letter topic {name} {}.", it.text(name)));

@@ -48,7 +48,7 @@ const ANSWER_BYTES: usize = 2 << 20;
 /// The responses that a node prepares or sends at a time. It bounds their memory. Each is for another person.
 const DOWNLOADS_MAX: usize = 4;
 /// How long a further request waits. With [`RECORDS_TIMEOUT`], it is below the timeout of the browser.
-const TURN_TIMEOUT: Duration = Duration::from_secs(4);
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(4);
 /// The time for sending a response. The page has given up by then.
 const SEND_WITHIN: Duration = Duration::from_secs(15);
 
@@ -92,29 +92,29 @@ impl Asked {
 }
 
 /// Bounds the downloads of a node.
-pub(super) struct Turns {
+pub(super) struct Limiter {
     all: Arc<Semaphore>,
     /// Visitors of the admin endpoint may have no names, so their addresses tell them apart.
     own: LimitForEach<(Principal, Option<IpAddr>)>,
 }
 
 /// The permits of one response.
-type Turn = [OwnedSemaphorePermit; 2];
+type DownloadPermit = [OwnedSemaphorePermit; 2];
 
-impl Default for Turns {
+impl Default for Limiter {
     fn default() -> Self {
         Self { all: Arc::new(Semaphore::new(DOWNLOADS_MAX)), own: LimitForEach::new(1) }
     }
 }
 
-impl Turns {
+impl Limiter {
     /// The error is a message for users.
-    async fn take(&self, asker: Asker<'_>) -> Result<Turn, String> {
+    async fn take(&self, asker: Asker<'_>) -> Result<DownloadPermit, String> {
         let who = match asker {
             Asker::Admin(visitor) => (visitor.identity.principal.clone(), Some(visitor.peer.ip())),
             Asker::Person(person) => (person.identity.principal.clone(), None),
         };
-        let deadline = tokio::time::Instant::now() + TURN_TIMEOUT;
+        let deadline = tokio::time::Instant::now() + PERMIT_TIMEOUT;
         let Ok(Ok(own)) = timeout_at(deadline, self.own.of(&who).acquire_owned()).await else {
             return Err("another download of yours is running".into());
         };
@@ -128,7 +128,7 @@ impl Turns {
 /// The body of a response. Its permit is released when it has been sent or given up.
 struct Lines {
     text: String,
-    _turn: Turn,
+    _permit: DownloadPermit,
 }
 
 impl AsRef<[u8]> for Lines {
@@ -167,7 +167,7 @@ impl Taker for Download<'_> {
         if decoded_bytes > RECORD_BYTES_MAX {
             return Err(too_large(*offset));
         }
-        if let Some(why) = self.decoding.as_ref().and_then(|decoding| decoding.hindrance.as_ref()) {
+        if let Some(why) = self.decoding.as_ref().and_then(|decoding| decoding.blocker.as_ref()) {
             return Err(format!("the record at offset {offset} was not decoded: {}", why.trim_end_matches('.')));
         }
         self.lines.text.extend([&line, "\n"]);
@@ -198,7 +198,7 @@ impl Page {
         };
         let found = facts.leader.and_then(|leader| Some((leader, self.address(broker, &image, leader)?)));
         let (leader, address) = found.ok_or_else(|| unavailable("it has no leader".into()))?;
-        let turn = self.downloads.take(asker).await.map_err(unavailable)?;
+        let permit = self.downloads.take(asker).await.map_err(unavailable)?;
         let led =
             Led { id: LogId { topic: topic.id, partition }, topic: topic.name.clone(), leader: leader.0, epoch: -1 };
         let registry = Registry::of(broker, asker);
@@ -211,7 +211,7 @@ impl Page {
                 decoding: qualified.map(|topic| Decoding::new(registry, topic)),
                 has_uncommitted,
                 left_out: 0,
-                lines: Lines { text: String::new(), _turn: turn },
+                lines: Lines { text: String::new(), _permit: permit },
                 deadline: Instant::now() + READ_FOR,
             };
             let read = stored::read(client, &led, &mut offsets, &mut download)?;

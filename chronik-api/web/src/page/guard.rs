@@ -129,7 +129,7 @@ impl Guard {
 
     /// Checks that the client may see who is connected. The rule is that for schemas. With authorization, the user of a
     /// certificate also needs a right, which `may_describe` checks.
-    pub fn check_clients(
+    pub(crate) fn check_clients(
         &self,
         headers: &HeaderMap,
         visitor: &Visitor,
@@ -149,7 +149,7 @@ impl Guard {
     }
 
     /// Checks that the client may change topics and groups.
-    pub fn check_changes(&self, headers: &HeaderMap, visitor: &Visitor) -> Result<(), Error> {
+    pub(crate) fn check_changes(&self, headers: &HeaderMap, visitor: &Visitor) -> Result<(), Error> {
         self.origins.check(headers)?;
         let checked = match visitor.is_on_same_machine(headers) {
             false => Err("Changes are possible on the broker's own machine only, and not through a proxy.".into()),
@@ -168,13 +168,13 @@ impl Guard {
     }
 
     /// The answer to a client that needs the key because of authorization.
-    pub fn ask_for_key(&self) -> String {
-        let place = match self.key.get().and_then(|key| key.file.as_ref()) {
+    pub(crate) fn ask_for_key(&self) -> String {
+        let hint = match self.key.get().and_then(|key| key.file.as_ref()) {
             Some(file) => format!("It is in {} on the broker's machine", file.display()),
             None => "It is in the link that the broker prints at its start, and in page.key of a data directory".into(),
         };
         format!(
-            "This broker has authorization, so its admin endpoint needs a key. {place}. Open the link that the broker printed, send \
+            "This broker has authorization, so its admin endpoint needs a key. {hint}. Open the link that the broker printed, send \
              \"Authorization: Bearer KEY\", or enter the key as the password of any user."
         )
     }

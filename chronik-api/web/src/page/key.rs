@@ -7,8 +7,8 @@
 //! The link that the broker prints at its start contains the key behind `#`. Browsers do not send this part of an address, so
 //! the key is in no log of a proxy. The script of the page keeps it and sends it in the header [`HEADER`].
 
-use chronik_node::assemble::notes::replace_with_mode;
-use chronik_replicas::engines::notes::PAGE_KEY as FILE;
+use chronik_node::assemble::state_files::replace_with_mode;
+use chronik_replicas::engines::state_files::PAGE_KEY as FILE;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

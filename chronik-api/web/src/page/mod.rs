@@ -1,9 +1,9 @@
 //! The web page at `/` of the admin endpoint, and its data below `/page/`.
 //!
-//! - [`person`]: the sender of a request. [`routes`]: the data of the console. [`sight`]: what a person may see of the samples.
+//! - [`person`]: the sender of a request. [`routes`]: the data of the console. [`view_filter`]: what a person may see of the samples.
 //! - [`view`]: makes answers from the samples of `crate::status`. [`overview`]: the lists. [`details`]: a topic or a group.
 //!   [`cluster`]: nodes and problems. [`moves`]: drains, rebalances and other moves. [`rows`]: what all lists share.
-//!   [`members`]: those of a group. [`turns`]: the order in which persons get their views.
+//!   [`members`]: those of a group. [`limiter`]: the order in which persons get their views.
 //! - [`search`]: requests for records. [`records`]: reads them. [`shown`]: their JSON. [`download`]: uncut records.
 //!   [`query`]: the parameters of both. [`stored`]: reads records by their offsets. [`audited_reads`]: the events of persons.
 //! - [`limits`]: what one person may take of a node's threads and downloads.
@@ -30,6 +30,7 @@ mod document;
 mod download;
 pub mod guard;
 pub mod key;
+mod limiter;
 pub(crate) mod limits;
 mod members;
 mod moves;
@@ -43,11 +44,10 @@ mod rows;
 mod schemas;
 mod search;
 mod shown;
-mod sight;
 mod stored;
 mod throughput;
-mod turns;
 mod view;
+mod view_filter;
 
 pub use changes::is_open;
 pub(crate) use download::PageBody;
@@ -77,11 +77,11 @@ use hyper::{HeaderMap, StatusCode, Uri};
 use key::PageKey;
 use schemas::Registry;
 use serde_json::{Value, json};
-use sight::Sight;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use throughput::Throughput;
+use view_filter::ViewFilter;
 
 /// The path of the data. It is an internal API: it may change with each version.
 pub(crate) const DATA: &str = "/page/";
@@ -100,8 +100,8 @@ pub struct Page {
     members: ResponseCache<view::Described>,
     throughput: Arc<Throughput>,
     rows: rows::NewestRows,
-    turns: turns::Turns,
-    downloads: download::Turns,
+    limiter: limiter::Limiter,
+    downloads: download::Limiter,
     runs: audited_reads::Runs,
     threads: changes::Threads,
     submissions: changes::Submissions,
@@ -136,8 +136,8 @@ impl Page {
         Arc::new(Self {
             throughput: Arc::new(Throughput::new(&observed)),
             rows: rows::NewestRows::default(),
-            turns: turns::Turns::default(),
-            downloads: download::Turns::default(),
+            limiter: limiter::Limiter::default(),
+            downloads: download::Limiter::default(),
             runs: audited_reads::Runs::default(),
             sampler: Sampler::new((config, options), observed, readiness, metrics, status_command),
             threads: changes::Threads::default(),
@@ -208,9 +208,9 @@ impl Page {
         // What the registry answers depends on the visitor's rights.
         let (registry, own_key) = (Registry::new(broker, visitor), format!("{key} {:?}", visitor.identity));
         match what {
-            "state" => self.cache.get(key, self.state(Sight::of_admin(broker))).await,
-            "topic" => self.cache.get(key, self.topic(Sight::of_admin(broker), name)).await,
-            "group" => self.cache.get(key, self.group(Sight::of_admin(broker), name)).await,
+            "state" => self.cache.get(key, self.state(ViewFilter::of_admin(broker))).await,
+            "topic" => self.cache.get(key, self.topic(ViewFilter::of_admin(broker), name)).await,
+            "group" => self.cache.get(key, self.group(ViewFilter::of_admin(broker), name)).await,
             "clients" => self.cache.get(key, clients::list(broker, name)).await,
             "records" => self.cache.get(&own_key, self.records(broker, Asker::Admin(visitor), name, query)).await,
             "download" => self.download(broker, Asker::Admin(visitor), name, query).await,
@@ -270,7 +270,7 @@ impl Page {
     }
 
     /// Adds the problems, the disks and the groups of the cluster to the content of `/cluster`.
-    pub async fn add_to_status(self: &Arc<Self>, status: &mut Value) {
+    pub(crate) async fn add_to_status(self: &Arc<Self>, status: &mut Value) {
         let Assessment { problems, not_asked, groups, disks } = self.sampler.assess().await;
         status["problems"] = json!(problems);
         if !not_asked.is_empty() {

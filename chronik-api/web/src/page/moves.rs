@@ -1,6 +1,6 @@
 //! The JSON data of the running drains, rebalances and other moves, with their progress.
 
-use super::sight::Sight;
+use super::view_filter::ViewFilter;
 use crate::status::cluster_snapshot::ClusterSnapshot;
 use crate::status::drains::DrainStarts;
 use chronik_core::ids::{LogId, NodeId};
@@ -18,7 +18,12 @@ use std::collections::BTreeSet;
 const COPIES_MAX: usize = 10;
 
 /// Each entry of `running` has its `kind`, what is `left`, and the `total` if that is known.
-pub(super) fn to_json(moves: &Moves, snapshot: &ClusterSnapshot, starts: &DrainStarts, sight: &Sight) -> Value {
+pub(super) fn to_json(
+    moves: &Moves,
+    snapshot: &ClusterSnapshot,
+    starts: &DrainStarts,
+    view_filter: &ViewFilter,
+) -> Value {
     let image = &snapshot.image;
     let entry = |kind: &str, work: &Work, total: Option<usize>, about: Value| {
         let bytes: Option<i64> = work.copies.iter().map(|(log, copies)| bytes_left(snapshot, *log, *copies)).sum();
@@ -31,20 +36,21 @@ pub(super) fn to_json(moves: &Moves, snapshot: &ClusterSnapshot, starts: &DrainS
     let steps = image.rebalancing().0.len();
     let rebalance = (steps > 0).then(|| entry("rebalance", &moves.rebalance, Some(steps), Value::Null));
     let growth = moves.growing.first().map(|first| {
-        let about = json!({ "topic": sight.name_of(first), "topics": moves.growing.len() });
+        let about = json!({ "topic": view_filter.name_of(first), "topics": moves.growing.len() });
         entry("growth", &moves.growth, Some(moves.growth_total), about)
     });
     // They are part of the configuration of their topics.
-    let is_shown = |name| sight.shows_topic(name) && sight.allows(Operation::DescribeConfigs, Resource::Topic(name));
+    let is_shown =
+        |name| view_filter.shows_topic(name) && view_filter.allows(Operation::DescribeConfigs, Resource::Topic(name));
     let storage = storage_moves(image).filter(|(topic, _)| is_shown(&topic.name));
     let storage = storage.map(|(topic, moves)| storage_move(snapshot, topic, moves));
     let mut moving = moves.moving.clone();
     moving.sort_by_key(|log| Reverse(snapshot.log(*log).map(|log| log.bytes)));
     json!({
         "running": drains.chain(rebalance).chain(growth).chain(storage).collect::<Vec<_>>(),
-        "copies": moving.iter().take(COPIES_MAX).filter_map(|log| copy(snapshot, *log, sight)).collect::<Vec<_>>(),
+        "copies": moving.iter().take(COPIES_MAX).filter_map(|log| copy(snapshot, *log, view_filter)).collect::<Vec<_>>(),
         "copies_count": moving.len(),
-        "hindrances": moves.hindrances,
+        "hindrances": moves.blockers,
     })
 }
 
@@ -56,12 +62,12 @@ fn bytes_left(snapshot: &ClusterSnapshot, id: LogId, copies: usize) -> Option<i6
     Some(whole.saturating_mul(copies as i64) - adding.iter().take(copies).filter_map(copied).sum::<i64>())
 }
 
-fn copy(snapshot: &ClusterSnapshot, id: LogId, sight: &Sight) -> Option<Value> {
+fn copy(snapshot: &ClusterSnapshot, id: LogId, view_filter: &ViewFilter) -> Option<Value> {
     let topic = snapshot.image.topic_by_id(id.topic)?;
     let partition = topic.partition(id.partition)?;
     let copies = partition.adding.len();
     Some(json!({
-        "topic": sight.name_of(&topic.name),
+        "topic": view_filter.name_of(&topic.name),
         "partition": id.partition,
         "from": numbers(&partition.removing),
         "to": numbers(&partition.adding),

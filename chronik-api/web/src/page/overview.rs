@@ -102,19 +102,19 @@ impl Recent {
 impl View {
     /// Returns JSON.
     pub(super) fn state(&self, may_change: bool) -> String {
-        let broker = &self.sight.broker;
+        let broker = &self.view_filter.broker;
         let mut state = self.cluster();
         state["now"] = broker.runtime.wall().0.into();
         state["node"] = broker.node.0.into();
         state["changes"] = may_change.into();
         state["changes_need_development"] =
-            (!may_change && self.sight.person.is_none() && super::is_open(&broker.config)).into();
+            (!may_change && self.view_filter.person.is_none() && super::is_open(&broker.config)).into();
         state["version"] = env!("CARGO_PKG_VERSION").into();
         state["cluster_id"] = json!(self.recent.now.cluster.image.cluster_id());
-        self.sight.add_person(&mut state);
+        self.view_filter.add_person(&mut state);
         self.add_deleted(&mut state);
         let rows = self.rows.get_or_init(|| Rows::of(&self.recent));
-        let shown = Vec::from_iter(rows.topics.iter().filter(|row| self.sight.shows_topic(&row.topic.name)));
+        let shown = Vec::from_iter(rows.topics.iter().filter(|row| self.view_filter.shows_topic(&row.topic.name)));
         self.add_sums(&mut state, &shown);
         let topics = self.topics(&shown);
         let groups = self.groups(&mut state, rows);
@@ -129,17 +129,17 @@ impl View {
         let mut totals = Totals::default();
         of_users.iter().for_each(|row| totals.add(&row.totals));
         // The series of all topics also counts those that were deleted.
-        let shows_sum =
-            self.sight.shows_topic(WILDCARD) && of_users.len() == image.topics().filter(|it| !it.internal).count();
+        let shows_sum = self.view_filter.shows_topic(WILDCARD)
+            && of_users.len() == image.topics().filter(|it| !it.internal).count();
         let series = if shows_sum { vec![ALL_TOPICS] } else { of_users.iter().map(|row| &*row.topic.name).collect() };
         let last = || series.iter().filter_map(|name| self.throughput.last(name)).reduce(|sum, rate| sum + rate);
         state["topics_count"] = topics.len().into();
         state["partitions"] = partitions(topics).into();
         state["internal"] = json!({ "topics": internal.len(), "partitions": partitions(internal) });
-        state["stored"] = json!({ "bytes": self.sight.bytes(Some(totals.bytes)), "missing": totals.missing });
+        state["stored"] = json!({ "bytes": self.view_filter.bytes(Some(totals.bytes)), "missing": totals.missing });
         state["writes"] = json!({
             "records_per_second": totals.rate.map(|rate| rate.records).or_else(last),
-            "bytes_per_second": self.sight.bytes(totals.rate.map(|rate| rate.bytes)),
+            "bytes_per_second": self.view_filter.bytes(totals.rate.map(|rate| rate.bytes)),
             "history": self.throughput.sum(&series),
             "sample_seconds": throughput::interval(image.partitions_count()).as_secs(),
         });
@@ -151,7 +151,7 @@ impl View {
         let texts = rows.iter().take(TOPICS_MAX).map(|TopicRow { topic, totals, texts }| {
             let has_chart = drawn < DRAWN_MAX && self.throughput.was_written(&topic.name);
             drawn += usize::from(has_chart);
-            texts[usize::from(self.sight.describes_cluster)].get(has_chart, || {
+            texts[usize::from(self.view_filter.describes_cluster)].get(has_chart, || {
                 let mut shown = self.topic_summary(topic, totals);
                 if has_chart {
                     shown["history"] = self.throughput.downsampled(&topic.name, DRAWN_POINTS).into();
@@ -172,21 +172,21 @@ impl View {
             "partitions": topic.partitions.len(),
             "replicas": topic.replication_factor(),
             "records": totals.records,
-            "bytes": self.sight.bytes(Some(totals.bytes)),
-            "remote_bytes": self.sight.bytes(tiers.map(|tier| tier.head.bytes).reduce(|sum, bytes| sum + bytes)),
+            "bytes": self.view_filter.bytes(Some(totals.bytes)),
+            "remote_bytes": self.view_filter.bytes(tiers.map(|tier| tier.head.bytes).reduce(|sum, bytes| sum + bytes)),
             "records_per_second": totals.rate.map(|rate| rate.records).or_else(|| self.throughput.last(&topic.name)),
-            "bytes_per_second": self.sight.bytes(totals.rate.map(|rate| rate.bytes)),
+            "bytes_per_second": self.view_filter.bytes(totals.rate.map(|rate| rate.bytes)),
             "missing": totals.missing,
         })
     }
 
     fn add_deleted(&self, state: &mut Value) {
-        let mut deleted = undo::restorable(&self.sight.broker, &self.recent.now.cluster.image);
-        deleted.retain(|kept| self.sight.shows_topic(&kept.topic));
-        deleted.sort_by_key(|kept| Reverse(kept.since_ms));
-        let listed = deleted.iter().take(DELETED_MAX).map(|kept| {
-            let mut shown = json!(kept);
-            self.sight.add_rights(&mut shown, Resource::Topic(&kept.topic));
+        let mut deleted = undo::restorable(&self.view_filter.broker, &self.recent.now.cluster.image);
+        deleted.retain(|entry| self.view_filter.shows_topic(&entry.topic));
+        deleted.sort_by_key(|entry| Reverse(entry.since_ms));
+        let listed = deleted.iter().take(DELETED_MAX).map(|entry| {
+            let mut shown = json!(entry);
+            self.view_filter.add_rights(&mut shown, Resource::Topic(&entry.topic));
             shown
         });
         state["deleted"] = listed.collect();
@@ -201,9 +201,9 @@ impl View {
         // `chronik group list` names all groups to those who may describe the cluster.
         let mut named = Vec::new();
         for ((coordinator, group), row) in snapshot.groups().zip(&rows.groups) {
-            match self.sight.group(coordinator, group) {
+            match self.view_filter.group(coordinator, group) {
                 Some(group) => seen.push((group, row)),
-                None if self.sight.describes_cluster => named.push(group),
+                None if self.view_filter.describes_cluster => named.push(group),
                 None => {}
             }
         }
@@ -221,8 +221,8 @@ impl View {
         state["groups_count"] = (lags.len() + named.len()).into();
         state["history_since"] = lock(&self.sampler.history).since().into();
         let shares = self.shares();
-        let summaries = lags.iter().enumerate().map(|(place, (lag, whole))| {
-            let chart = whole.filter(|_| place < DRAWN_MAX).and_then(|row| self.chart(row, &lag.group.name));
+        let summaries = lags.iter().enumerate().map(|(index, (lag, whole))| {
+            let chart = whole.filter(|_| index < DRAWN_MAX).and_then(|row| self.chart(row, &lag.group.name));
             let row = || self.group_row(lag, &shares, chart.unwrap_or_default());
             // The values of a share group may come from topics in which it has no offsets yet.
             match whole.filter(|_| !lag.group.is_share()) {
@@ -240,7 +240,7 @@ impl View {
             let history = lock(&self.sampler.history);
             (history.downsampled(group, DRAWN_POINTS), history.parts(group))
         });
-        self.sight.shows_topics(topics).then_some(points)
+        self.view_filter.shows_topics(topics).then_some(points)
     }
 
     fn group_row(&self, lag: &Lag<'_>, shares: &Shares<'_>, chart: &[Point]) -> Value {
@@ -261,6 +261,6 @@ impl View {
     }
 
     pub(super) fn shares(&self) -> Shares<'_> {
-        Shares::of(&self.recent.now.cluster, |topic| self.sight.shows_topic(topic))
+        Shares::of(&self.recent.now.cluster, |topic| self.view_filter.shows_topic(topic))
     }
 }

@@ -64,7 +64,7 @@ impl Person {
     /// A topic or group that the person may not describe is refused like one that does not exist.
     pub fn require(&self, broker: &Broker, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
         let is_visible = self.allows(broker, Operation::Describe, resource);
-        let place = match resource {
+        let target = match resource {
             Resource::Topic(name) if !is_visible => return no_topic(name, true),
             Resource::Group(name) if !is_visible => return no_group(name, true),
             _ if self.allows(broker, operation, resource) => return Ok(()),
@@ -72,7 +72,7 @@ impl Person {
             _ => format!("this {}", resource.kind().name().to_lowercase()),
         };
         let name = &self.identity.principal;
-        let why = format!("{name} lacks the right {operation:?} on {place}. `chronik acl add` gives it.");
+        let why = format!("{name} lacks the right {operation:?} on {target}. `chronik acl add` gives it.");
         refuse(StatusCode::FORBIDDEN, why)
     }
 

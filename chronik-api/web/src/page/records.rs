@@ -130,10 +130,10 @@ pub(super) fn read(
     let limits = time.map(|at| offsets(at, Isolation::ReadUncommitted)).transpose()?.unwrap_or_default();
     let (deadline, is_forwards) = (Instant::now() + read_for, step.is_forwards);
     let mut all = Vec::new();
-    for (place, led) in partitions.iter().enumerate() {
-        let (partition, start, stable, end) = (led.id.partition, starts[place], stables[place], ends[place]);
+    for (index, led) in partitions.iter().enumerate() {
+        let (partition, start, stable, end) = (led.id.partition, starts[index], stables[index], ends[index]);
         // −1 means that all records are older.
-        let limit = limits.get(place).copied().filter(|offset| *offset >= 0);
+        let limit = limits.get(index).copied().filter(|offset| *offset >= 0);
         let began = step.offset(partition).or(limit).unwrap_or(end).min(end).max(start);
         let mut records =
             PartitionRecords { partition, is_forwards, start, stable, end, began, next: began, ..Default::default() };
@@ -270,13 +270,13 @@ fn keep_first(reads: &mut [PartitionRecords]) -> Vec<(usize, usize)> {
     let (mut order, mut taken) = (Vec::new(), vec![0_usize; reads.len()]);
     while order.len() < SHOWN_MAX {
         // Records of a partition stay in the order of their offsets, even if their timestamps are not.
-        let next = reads.iter().enumerate().filter_map(|(place, read)| {
-            let time = read.found.get(taken[place])?.timestamp_ms;
-            Some((if read.is_forwards { time.saturating_neg() } else { time }, place))
+        let next = reads.iter().enumerate().filter_map(|(index, read)| {
+            let time = read.found.get(taken[index])?.timestamp_ms;
+            Some((if read.is_forwards { time.saturating_neg() } else { time }, index))
         });
-        let Some((_, place)) = next.max() else { break };
-        order.push((place, taken[place]));
-        taken[place] += 1;
+        let Some((_, index)) = next.max() else { break };
+        order.push((index, taken[index]));
+        taken[index] += 1;
     }
     for (read, taken) in reads.iter_mut().zip(taken) {
         if let Some(left) = read.found.get(taken) {
@@ -322,14 +322,14 @@ mod tests {
     #[test]
     fn the_newest_records_come_first_and_the_next_request_continues_after_them() {
         let read = |partition: i32, times: &[i64], from, start| {
-            let found = times.iter().enumerate().map(|(place, timestamp_ms)| FoundRecord {
-                offset: from + (times.len() - 1 - place) as i64,
+            let found = times.iter().enumerate().map(|(index, timestamp_ms)| FoundRecord {
+                offset: from + (times.len() - 1 - index) as i64,
                 timestamp_ms: *timestamp_ms,
                 shown: json!({ "partition": partition }),
             });
             PartitionRecords { partition, found: found.collect(), next: from, start, read: 9, ..Default::default() }
         };
-        let many: Vec<i64> = (0..SHOWN_MAX as i64).map(|place| 1_000 - place).collect();
+        let many: Vec<i64> = (0..SHOWN_MAX as i64).map(|index| 1_000 - index).collect();
         let reads =
             vec![read(0, &many, 100, 0), read(1, &[2_000, 5], 7, 0), read(2, &[], 0, 0), read(3, &[3_000], 4, 4)];
         let shown = merge(reads, Vec::new());

@@ -4,7 +4,7 @@
 
 use super::audited_reads::Read;
 use super::schemas::Registry;
-use super::sight::Sight;
+use super::view_filter::ViewFilter;
 use super::{DATA, Page, Person, clients};
 use crate::http::{Answer, Error, refuse};
 use chronik_core::security::{Operation, Resource};
@@ -53,18 +53,18 @@ impl Page {
             return refuse(StatusCode::SERVICE_UNAVAILABLE, "The broker is not ready yet. Try again in a moment.");
         };
         // The other routes have their own limits, or wait for no shared thread.
-        let _turn = match route {
+        let _permit = match route {
             Route::State | Route::Topic | Route::Group | Route::Clients => {
-                Some(self.turns.of_person(&person.identity.principal).await?)
+                Some(self.limiter.of_person(&person.identity.principal).await?)
             }
             _ => None,
         };
-        let sight = || Sight::of_person(broker, person);
+        let view_filter = || ViewFilter::of_person(broker, person);
         let registry = Registry::of_person(broker, person);
         match route {
-            Route::State => self.state(sight()).await,
-            Route::Topic => self.topic(sight(), name).await.map_err(or_hidden),
-            Route::Group => self.group(sight(), name).await.map_err(or_hidden),
+            Route::State => self.state(view_filter()).await,
+            Route::Topic => self.topic(view_filter(), name).await.map_err(or_hidden),
+            Route::Group => self.group(view_filter(), name).await.map_err(or_hidden),
             Route::Clients => {
                 person.require(broker, Operation::Describe, Resource::Cluster)?;
                 // Everyone with this right gets the same list.

@@ -43,7 +43,7 @@ impl Registry {
         Self { broker: broker.clone(), caller, person: None }
     }
 
-    pub fn of_person(broker: &Arc<Broker>, person: &Person) -> Self {
+    pub(crate) fn of_person(broker: &Arc<Broker>, person: &Person) -> Self {
         Self { broker: broker.clone(), caller: person.caller(), person: Some(person.clone()) }
     }
 

@@ -27,7 +27,7 @@ use std::time::{Duration, Instant};
 /// The timeout for the records of one broker, including the time in its queue.
 pub(super) const RECORDS_TIMEOUT: Duration = Duration::from_secs(10);
 /// After this time, a person's step begins no further leader. One that does not answer has taken five seconds.
-const LAST_TURN_AFTER: Duration = Duration::from_secs(7);
+const LAST_READ_AFTER: Duration = Duration::from_secs(7);
 /// The partitions of one step. The browser names the others in further steps.
 const PARTITIONS_MAX: usize = 64;
 /// Each condition may read the whole record.
@@ -94,8 +94,8 @@ fn type_field(part: Part) -> &'static str {
 
 /// Keeps the hint with the lowest rank for each condition.
 fn merge_hints(all: &mut Vec<Hint>, of_leader: Vec<Hint>) {
-    for (place, hint) in of_leader.into_iter().enumerate() {
-        match all.get_mut(place) {
+    for (index, hint) in of_leader.into_iter().enumerate() {
+        match all.get_mut(index) {
             Some(best) if hint.rank < best.rank => *best = hint,
             Some(_) => {}
             None => all.push(hint),
@@ -118,7 +118,7 @@ struct Search {
 /// What the partitions of one leader have given.
 struct OfLeader {
     reads: Vec<PartitionRecords>,
-    hindrance: Option<String>,
+    blocker: Option<String>,
     hints: Vec<Hint>,
 }
 
@@ -136,7 +136,7 @@ impl Search {
         let decoding = self.qualified.clone().map(|topic| Decoding::new(self.registry.clone(), topic));
         let mut reading = Reading::new(filter, decoding);
         let reads = records::read(client, topic, step, &mut reading, read_for)?;
-        Ok(Ok(OfLeader { reads, hindrance: reading.hindrance(), hints: reading.filter.hints(type_field) }))
+        Ok(Ok(OfLeader { reads, blocker: reading.blocker(), hints: reading.filter.hints(type_field) }))
     }
 
     /// A person has few threads. So one thread reads all leaders, each for its share of the time.
@@ -144,7 +144,7 @@ impl Search {
         let began = Instant::now();
         let share = READ_FOR / leaders.len().max(1) as u32;
         let read = |(leader, topic): &(NodeId, Topic)| {
-            if began.elapsed() >= LAST_TURN_AFTER {
+            if began.elapsed() >= LAST_READ_AFTER {
                 return Err(format!("Node {leader} was not read: the nodes before it took too long."));
             }
             self.read(client, topic, share).map_err(|why| format!("Node {leader} was not read: {why}"))
@@ -194,7 +194,7 @@ impl Page {
                 Ok(of_leader) => {
                     let of_leader = of_leader.map_err(invalid)?;
                     reads.extend(of_leader.reads);
-                    missing.extend(of_leader.hindrance);
+                    missing.extend(of_leader.blocker);
                     merge_hints(&mut hints, of_leader.hints);
                 }
                 Err(why) => missing.push(why),

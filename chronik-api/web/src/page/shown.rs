@@ -17,7 +17,7 @@ const BINARY_BYTES_MAX: usize = 512;
 /// The maximum number of headers that are shown of a record.
 const HEADERS_MAX: usize = 50;
 /// The time for finding the matches to highlight in the records of one broker. Some expressions take long for it.
-const MARK_FOR: Duration = Duration::from_secs(1);
+const HIGHLIGHT_FOR: Duration = Duration::from_secs(1);
 
 /// How the records of one broker are searched and shown.
 pub(super) struct Reading {
@@ -26,17 +26,17 @@ pub(super) struct Reading {
     /// Why the first key or value that does not fit its type was searched as bytes.
     misfit: Option<String>,
     /// The time that highlighting has taken.
-    marked_for: Duration,
+    highlighted_for: Duration,
 }
 
 impl Reading {
     pub fn new(filter: Filter, decoding: Option<Decoding>) -> Self {
-        Self { filter, decoding, misfit: None, marked_for: Duration::ZERO }
+        Self { filter, decoding, misfit: None, highlighted_for: Duration::ZERO }
     }
 
     /// Why records may be shown and searched as bytes.
-    pub fn hindrance(&self) -> Option<String> {
-        let of_decoding = self.decoding.as_ref().and_then(|decoding| decoding.hindrance.as_ref());
+    pub fn blocker(&self) -> Option<String> {
+        let of_decoding = self.decoding.as_ref().and_then(|decoding| decoding.blocker.as_ref());
         Some(format!("Some records were not decoded. {}", of_decoding.or(self.misfit.as_ref())?))
     }
 
@@ -55,7 +55,7 @@ impl Reading {
                 Decoded::Json { json, origin, .. } => Some((json, origin.format)),
                 // The record may have the field, for example if the visitor may not read its schema.
                 Decoded::Failed { why, .. } if !paths.is_empty() => {
-                    decoding.hindrance.get_or_insert_with(|| format!("A {} was searched as bytes: {why}", part.name()));
+                    decoding.blocker.get_or_insert_with(|| format!("A {} was searched as bytes: {why}", part.name()));
                     None
                 }
                 Decoded::Plain | Decoded::Failed { .. } => None,
@@ -70,8 +70,8 @@ impl Reading {
         }
         let headers = shown["headers"].as_array_mut().into_iter().flatten();
         for (shown, header) in headers.zip(record.headers()) {
-            self.mark(&mut shown[0], Some(header.key), Filter::marks_in_header_name);
-            self.mark(&mut shown[1], header.value, |filter, text| filter.marks_in_header(header.key, text));
+            self.highlight(&mut shown[0], Some(header.key), Filter::highlights_in_header_name);
+            self.highlight(&mut shown[1], header.value, |filter, text| filter.highlights_in_header(header.key, text));
         }
         shown
     }
@@ -88,7 +88,8 @@ impl Reading {
             (Some(Ok(Typed { text, .. })), _) => {
                 *shown =
                     json!({ "text": text, "bytes": text.len(), "type": self.filter.type_of(part).map(JavaType::name) });
-                return self.mark(shown, Some(text.as_bytes()), |filter, text| filter.marks(part, text, None));
+                return self
+                    .highlight(shown, Some(text.as_bytes()), |filter, text| filter.highlights(part, text, None));
             }
             (Some(Err(why)), _) => Decoded::Failed { id: None, why, is_transient: false },
             (None, Some(decoding)) => decoding.decode(record, part, self.filter.paths(part)),
@@ -105,8 +106,9 @@ impl Reading {
             }
             let text = &json[..json.floor_char_boundary(TEXT_BYTES_MAX)];
             *shown = json!({ "text": text, "bytes": json.len(), "schema": schema });
-            return self
-                .mark(shown, Some(json.as_bytes()), |filter, text| filter.marks(part, text, Some(origin.format)));
+            return self.highlight(shown, Some(json.as_bytes()), |filter, text| {
+                filter.highlights(part, text, Some(origin.format))
+            });
         }
         let is_binary = shown.get("hex").is_some();
         if is_binary
@@ -121,12 +123,17 @@ impl Reading {
             Decoded::Failed { why, .. } => shown["undecoded"] = why.into(),
             Decoded::Plain | Decoded::Json { .. } => {}
         }
-        self.mark(shown, Some(stored), |filter, text| filter.marks(part, text, None));
+        self.highlight(shown, Some(stored), |filter, text| filter.highlights(part, text, None));
     }
 
     /// Adds the positions of the matches to a text that is shown. It is the beginning of `whole`.
-    fn mark(&mut self, shown: &mut Value, whole: Option<&[u8]>, find: impl FnOnce(&Filter, &str) -> Vec<Range<usize>>) {
-        if self.filter.is_empty() || self.marked_for >= MARK_FOR {
+    fn highlight(
+        &mut self,
+        shown: &mut Value,
+        whole: Option<&[u8]>,
+        find: impl FnOnce(&Filter, &str) -> Vec<Range<usize>>,
+    ) {
+        if self.filter.is_empty() || self.highlighted_for >= HIGHLIGHT_FOR {
             return;
         }
         let Some(text) = shown["text"].as_str() else { return };
@@ -134,11 +141,11 @@ impl Reading {
         let began = Instant::now();
         // JavaScript counts the units of UTF-16.
         let units = |bytes: usize| text[..text.floor_char_boundary(bytes)].encode_utf16().count();
-        let places = find(&self.filter, whole).into_iter().filter(|place| place.start < text.len());
-        let marks: Vec<[usize; 2]> = places.map(|place| [units(place.start), units(place.end)]).collect();
-        self.marked_for += began.elapsed();
-        if !marks.is_empty() {
-            shown["marks"] = json!(marks);
+        let ranges = find(&self.filter, whole).into_iter().filter(|range| range.start < text.len());
+        let highlights: Vec<[usize; 2]> = ranges.map(|range| [units(range.start), units(range.end)]).collect();
+        self.highlighted_for += began.elapsed();
+        if !highlights.is_empty() {
+            shown["marks"] = json!(highlights);
         }
     }
 }

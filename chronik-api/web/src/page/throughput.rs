@@ -111,12 +111,12 @@ impl Throughput {
         per_second(lock(&self.history).last(topic))
     }
 
-    pub fn was_written(&self, topic: &str) -> bool {
+    pub(crate) fn was_written(&self, topic: &str) -> bool {
         lock(&self.history).has_risen(topic)
     }
 
     /// The rates of a topic, merged to at most `count` points.
-    pub fn downsampled(&self, topic: &str, count: usize) -> Vec<Option<f64>> {
+    pub(crate) fn downsampled(&self, topic: &str, count: usize) -> Vec<Option<f64>> {
         lock(&self.history).downsampled(topic, count).into_iter().map(per_second).collect()
     }
 }

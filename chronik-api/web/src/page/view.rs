@@ -5,8 +5,8 @@
 
 use super::members::Members;
 use super::rows::Rows;
-use super::sight::Sight;
 use super::throughput::Throughput;
+use super::view_filter::ViewFilter;
 use super::{Page, found, no_group, no_topic};
 use crate::http::{self, Answer, refuse};
 use crate::status::{Recent, Sampler};
@@ -23,7 +23,7 @@ pub(super) type Described = Result<Arc<Members>, String>;
 
 /// What one answer is made from.
 pub(super) struct View {
-    pub sight: Sight,
+    pub view_filter: ViewFilter,
     pub recent: Recent,
     pub rows: Arc<OnceLock<Rows>>,
     pub sampler: Arc<Sampler>,
@@ -31,26 +31,26 @@ pub(super) struct View {
 }
 
 impl Page {
-    pub(super) async fn state(&self, sight: Sight) -> Answer {
-        let may_change = sight.person.as_ref().map_or(self.allows_changes, |person| person.may_change);
-        self.make(self.view(sight).await, move |view| http::json(StatusCode::OK, view.state(may_change))).await
+    pub(super) async fn state(&self, view_filter: ViewFilter) -> Answer {
+        let may_change = view_filter.person.as_ref().map_or(self.allows_changes, |person| person.may_change);
+        self.make(self.view(view_filter).await, move |view| http::json(StatusCode::OK, view.state(may_change))).await
     }
 
-    pub(super) async fn topic(&self, sight: Sight, name: &str) -> Answer {
+    pub(super) async fn topic(&self, view_filter: ViewFilter, name: &str) -> Answer {
         let name = name.to_owned();
-        let is_for_person = sight.person.is_some();
+        let is_for_person = view_filter.person.is_some();
         let answer = move |view: &View| view.topic(&name).map_or_else(|| no_topic(&name, is_for_person), found);
-        self.make(self.view(sight).await, answer).await
+        self.make(self.view(view_filter).await, answer).await
     }
 
-    pub(super) async fn group(&self, sight: Sight, name: &str) -> Answer {
-        let view = self.view(sight).await;
+    pub(super) async fn group(&self, view_filter: ViewFilter, name: &str) -> Answer {
+        let view = self.view(view_filter).await;
         let sample = view.recent.now.clone();
         let known = sample.cluster.groups().find(|(_, group)| group.name == name);
-        let Some((coordinator, _)) = known.filter(|_| view.sight.shows_group(name)) else {
+        let Some((coordinator, _)) = known.filter(|_| view.view_filter.shows_group(name)) else {
             return view.missing_group(name);
         };
-        let address = self.address(&view.sight.broker, &sample.cluster.image, coordinator).unwrap_or_default();
+        let address = self.address(&view.view_filter.broker, &sample.cluster.image, coordinator).unwrap_or_default();
         let asked = name.to_owned();
         let describe = move |client: &mut Client| Members::ask(client, &asked).map(Arc::new);
         let asking = self.sampler.brokers.ask(coordinator, &address, MEMBERS_TIMEOUT, describe);
@@ -60,20 +60,20 @@ impl Page {
             .await
     }
 
-    async fn view(&self, sight: Sight) -> View {
-        let recent = self.sampler.samples(&sight.broker).await;
+    async fn view(&self, view_filter: ViewFilter) -> View {
+        let recent = self.sampler.samples(&view_filter.broker).await;
         let rows = self.rows.of(&recent.now);
-        View { sight, recent, rows, sampler: self.sampler.clone(), throughput: self.throughput.clone() }
+        View { view_filter, recent, rows, sampler: self.sampler.clone(), throughput: self.throughput.clone() }
     }
 
     async fn make(&self, view: View, answer: impl FnOnce(&View) -> Answer + Send + 'static) -> Answer {
-        if view.sight.person.is_none() {
+        if view.view_filter.person.is_none() {
             return answer(&view);
         }
-        let turn = self.turns.of_thread().await?;
+        let permit = self.limiter.of_thread().await?;
         // The thread continues if the browser has gone, and keeps its permit until it ends.
         let making = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             answer(&view)
         });
         let why = "This node has not completed the view. Try again in a moment.";
@@ -86,7 +86,7 @@ impl View {
         let silent = self.recent.now.cluster.nodes.iter().filter(|(_, node)| node.data.is_err());
         let silent = Vec::from_iter(silent.map(|(id, _)| id.to_string()));
         if silent.is_empty() {
-            return no_group(name, self.sight.person.is_some());
+            return no_group(name, self.view_filter.person.is_some());
         }
         let why = format!("No broker that answers has group {name}. These do not answer: node {}.", silent.join(", "));
         refuse(StatusCode::NOT_FOUND, why)

@@ -48,7 +48,7 @@ const SHORT_ESCAPES: [(u8, u8); 7] =
     [(b'"', b'"'), (b'\\', b'\\'), (8, b'b'), (b'\t', b't'), (b'\n', b'n'), (12, b'f'), (b'\r', b'r')];
 
 /// The JSON as Jackson writes it in UTF-8, and so as Confluent's proxy stores it. `None` if that changes nothing.
-pub fn as_jackson_writes(json: &str) -> Option<String> {
+pub(crate) fn as_jackson_writes(json: &str) -> Option<String> {
     let is_plain = |token: &str| token.bytes().all(|byte| byte != b'\\' && byte < 0xf0);
     if json.starts_with('"') && is_plain(json) {
         return None;

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 /// A client that takes nothing of an answer for this long loses the rest of it, if that holds memory of a budget.
-pub const STALL_MAX: Duration = Duration::from_secs(10);
+pub(crate) const STALL_MAX: Duration = Duration::from_secs(10);
 
 pub type Pieces = mpsc::Sender<Bytes>;
 
@@ -26,8 +26,8 @@ pub fn body() -> (Pieces, StreamBody<impl Stream<Item = Result<Frame<Bytes>, Inf
 /// Returns whether the connection has taken all of the text, each piece within `patience`. `sent` counts its bytes.
 pub async fn send(text: &[u8], patience: Duration, sent: &mut usize, pieces: &Pieces) -> bool {
     for piece in text.chunks(SMALL_BYTES) {
-        let Ok(Ok(place)) = timeout(patience, pieces.reserve()).await else { return false };
-        place.send(Bytes::copy_from_slice(piece));
+        let Ok(Ok(permit)) = timeout(patience, pieces.reserve()).await else { return false };
+        permit.send(Bytes::copy_from_slice(piece));
         *sent += piece.len();
     }
     true

@@ -15,9 +15,9 @@ pub mod code {
     pub const UNAUTHORIZED: u32 = 40101;
     pub const FORBIDDEN: u32 = 40301;
     pub const NO_TOPIC: u32 = 40401;
-    pub const NO_PARTITION: u32 = 40402;
+    pub(crate) const NO_PARTITION: u32 = 40402;
     pub const TOO_LARGE: u32 = 41301;
-    pub const MEDIA_TYPE: u32 = 41501;
+    pub(crate) const MEDIA_TYPE: u32 = 41501;
     pub const INVALID: u32 = 42201;
     pub const THROTTLED: u32 = 42901;
     pub const KAFKA: u32 = 50002;

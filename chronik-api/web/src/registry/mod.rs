@@ -44,7 +44,7 @@ const LISTS_MAX: usize = 2;
 const LOOK_UPS_MAX: usize = 64;
 const OTHERS_MAX: usize = 16;
 /// How long a request waits for a permit.
-const TURN_WITHIN: Duration = Duration::from_secs(10);
+const PERMIT_WITHIN: Duration = Duration::from_secs(10);
 
 pub fn router(broker: Arc<Broker>, listener: &Listener) -> Router<Registry> {
     Router { service: Arc::new(Registry::new(broker, listener)), routes: routes::all() }
@@ -107,19 +107,21 @@ impl Registry {
         is_text: bool,
     ) -> Result<Vec<u8>, schemas::Error> {
         use schemas::Request::{ByGuid, ById, DeleteMode, Register, Schemas, SetConfig, Subjects};
-        let turns = match typed {
+        let permits = match typed {
             ById { .. } | ByGuid { .. } => &self.look_ups,
             Schemas { .. } | Subjects { .. } => &self.lists,
             _ => &self.others,
         };
-        let _turn = match turns.try_acquire() {
-            Ok(turn) => turn,
-            Err(_) => {
-                tokio::time::timeout(TURN_WITHIN, turns.acquire()).await.ok().and_then(Result::ok).ok_or_else(|| {
+        let _permit = match permits.try_acquire() {
+            Ok(permit) => permit,
+            Err(_) => tokio::time::timeout(PERMIT_WITHIN, permits.acquire())
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .ok_or_else(|| {
                     let message = "The registry of this node is busy, or its requests wait for a leader. Try again.";
                     schemas::Error::new(code::UNAVAILABLE, message)
-                })?
-            }
+                })?,
         };
         let (has_body, mut nulls) = (routes::has_body(request.method.as_str()), Vec::new());
         if request.body.len() > PARSED_IN_PLACE_BYTES_MAX {

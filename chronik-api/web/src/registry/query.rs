@@ -6,7 +6,7 @@ use chronik_wire::schemas::{Deleted, Error, Page, code, parse_version};
 use std::borrow::Cow;
 
 /// Splits `/contexts/NAME/ROUTE`. The route has no slash at its ends, since clients join URLs in different ways.
-pub fn split_context(path: &str) -> (Option<&str>, &str) {
+pub(crate) fn split_context(path: &str) -> (Option<&str>, &str) {
     let path = path.trim_matches('/');
     match path.strip_prefix("contexts/").and_then(|rest| rest.split_once('/')) {
         Some((context, route)) => (Some(context), route),
@@ -66,7 +66,7 @@ impl<'a> Query<'a> {
     }
 
     /// The parameter `subject`, which selects the context of an id.
-    pub fn subject_of_id(&self) -> String {
+    pub(crate) fn subject_of_id(&self) -> String {
         match self.get("subject").unwrap_or_default() {
             name if self.context.as_deref() == Some("") && !name.is_empty() && !name.starts_with(':') => {
                 format!(":.:{name}")

@@ -88,7 +88,7 @@ const ROUTES: &[(&[&str], &str, Build)] = &[
     (DELETE, "mode/{}", delete_mode),
 ];
 
-pub fn has_body(method: &str) -> bool {
+pub(crate) fn has_body(method: &str) -> bool {
     matches!(method, "POST" | "PUT")
 }
 

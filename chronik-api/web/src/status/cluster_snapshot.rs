@@ -154,7 +154,7 @@ impl ClusterSnapshot {
 
     /// Adds the offsets and the values of share groups. `brokers` has connections of its own: a coordinator asks other nodes for
     /// these offsets, and must not count as silent if one of them hangs.
-    pub async fn add_shares(&mut self, broker: &Arc<Broker>, brokers: &Brokers) {
+    pub(crate) async fn add_shares(&mut self, broker: &Arc<Broker>, brokers: &Brokers) {
         let is_used = self.image.topic(chronik_core::names::SHARE_GROUP_STATE).is_some();
         let mut requests = Vec::new();
         for (&id, Node { address, data }) in &mut self.nodes {
@@ -180,7 +180,7 @@ impl ClusterSnapshot {
     }
 
     /// Adds the ends of the logs in which groups have offsets.
-    pub async fn add_ends(&mut self, broker: &Broker, brokers: &Brokers) {
+    pub(crate) async fn add_ends(&mut self, broker: &Broker, brokers: &Brokers) {
         let groups = self.nodes.values().flat_map(|node| &node.data).flat_map(|data| &data.groups);
         let read: BTreeSet<&(String, i32)> = groups.flat_map(|group| group.progress.keys()).collect();
         let mut by_leader: BTreeMap<NodeId, Vec<Led>> = BTreeMap::new();
@@ -209,17 +209,17 @@ impl ClusterSnapshot {
     }
 
     /// Adds the progress of the moves to another storage engine. The requests of `brokers` pass between the nodes.
-    pub async fn add_storage_moves(&mut self, broker: &Broker, brokers: &Brokers) {
+    pub(crate) async fn add_storage_moves(&mut self, broker: &Broker, brokers: &Brokers) {
         let topics = Vec::from_iter(storage_moves(&self.image).map(|(topic, _)| (topic.id, topic.name.to_string())));
         let mut requests = Vec::new();
         for (&id, Node { address, data }) in self.nodes.iter_mut().filter(|_| !topics.is_empty()) {
             let Ok(data) = data else { continue };
             if id == broker.node {
-                let own = topics.iter().map(|(topic, _)| (*topic, broker.partitions.describe_second_logs(*topic)));
+                let own = topics.iter().map(|(topic, _)| (*topic, broker.partitions.describe_future_logs(*topic)));
                 data.storage_moves = own.collect();
             } else {
                 let topics = topics.clone();
-                let reports = brokers.ask(id, address, TIMEOUT, move |client| second_logs(client, topics));
+                let reports = brokers.ask(id, address, TIMEOUT, move |client| future_logs(client, topics));
                 requests.push(async move { data.storage_moves = reports.await.unwrap_or_default() });
             }
         }
@@ -227,14 +227,14 @@ impl ClusterSnapshot {
     }
 
     /// A snapshot without the data of the other brokers.
-    pub fn of_this_broker(broker: &Broker, listener: &str) -> Self {
+    pub(crate) fn of_this_broker(broker: &Broker, listener: &str) -> Self {
         let image = broker.metadata.image();
         let address = image.broker(broker.node).map_or_else(String::new, |known| address(known, listener));
         let nodes = [(broker.node, Node { address, data: Ok(data_of_this_broker(broker, Scope::All)) })].into();
         Self { at: Instant::now(), image, nodes, answers: Answers::default() }
     }
 
-    pub fn data_of(&self, node: NodeId) -> Option<&BrokerData> {
+    pub(crate) fn data_of(&self, node: NodeId) -> Option<&BrokerData> {
         self.nodes.get(&node)?.data.as_ref().ok()
     }
 
@@ -400,7 +400,7 @@ fn start_offsets(
 
 /// The future and shadow logs of these topics. Topics that return an error are omitted, for example after their
 /// deletion.
-fn second_logs(
+fn future_logs(
     client: &mut Client,
     topics: Vec<(TopicId, String)>,
 ) -> Result<BTreeMap<TopicId, SecondLogs>, ClientError> {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// The problems of this node that count for the health of the cluster. [`super::Sampler::own_findings`] adds the others.
 pub(super) fn own(broker: &Broker) -> NodeFindings {
-    let failed_moves = broker.partitions.second_logs.problem(broker.node);
+    let failed_moves = broker.partitions.future_logs.problem(broker.node);
     let problems = broker.findings().problems(broker.node).into_iter().chain(failed_moves).map(report).collect();
     let scrub = broker.repairs.sample(broker.runtime.wall());
     let rack_bytes = broker.partitions.rack_traffic().samples();
@@ -53,7 +53,7 @@ impl Answers {
     }
 
     /// The total and the free bytes of a node that has several disks. Each file system counts once.
-    pub fn device_of_several(&self, node: NodeId) -> Option<(u64, u64)> {
+    pub(crate) fn device_of_several(&self, node: NodeId) -> Option<(u64, u64)> {
         let disks = &self.findings.get(&node).filter(|findings| findings.disks.len() > 1)?.disks;
         let devices = disks.iter().filter(|disk| disk.same_file_system_as.is_none()).filter_map(Disk::device);
         devices.reduce(|sum, one| (sum.0.saturating_add(one.0), sum.1.saturating_add(one.1)))

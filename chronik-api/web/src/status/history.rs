@@ -80,7 +80,7 @@ impl History {
 
     /// Tells what the next value of a series is a sum of. If an earlier part is missing, the series begins again. So its points
     /// count nothing but its [`History::parts`]. Without any part, there is no value and nothing changes.
-    pub fn set_parts(&mut self, name: &str, parts: &BTreeSet<&str>) {
+    pub(crate) fn set_parts(&mut self, name: &str, parts: &BTreeSet<&str>) {
         if parts.is_empty() {
             return;
         }
@@ -142,7 +142,7 @@ impl History {
     }
 
     /// Whether a series has a point above 0.
-    pub fn has_risen(&self, name: &str) -> bool {
+    pub(crate) fn has_risen(&self, name: &str) -> bool {
         self.series.get(name).is_some_and(|points| points.iter().any(|point| *point > Some(0)))
     }
 
@@ -152,7 +152,7 @@ impl History {
     }
 
     /// The points of a series, merged to at most `count` points.
-    pub fn downsampled(&self, name: &str, count: usize) -> Vec<Point> {
+    pub(crate) fn downsampled(&self, name: &str, count: usize) -> Vec<Point> {
         let Some(points) = self.series.get(name) else { return Vec::new() };
         let points: Vec<Point> = points.iter().copied().collect();
         let per_point = points.len().div_ceil(count.max(1)).max(1);

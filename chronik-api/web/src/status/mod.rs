@@ -36,7 +36,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 /// How long samples and the responses of the page are cached. The page is updated every two seconds.
-pub const CACHE_FOR: Duration = Duration::from_secs(1);
+pub(crate) const CACHE_FOR: Duration = Duration::from_secs(1);
 /// The minimum time between the two snapshots that rates are computed from. Over shorter times, rates vary with each
 /// batch.
 const RATES_MIN_TIME: Duration = Duration::from_secs(5);

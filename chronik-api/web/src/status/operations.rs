@@ -66,7 +66,7 @@ impl Texts<'_> {
     ) -> bool {
         let mut shows_all = shows(Resource::Topic(WILDCARD))
             && shows(Resource::Group(WILDCARD))
-            && image.topics().chain(image.kept_topics()).all(|topic| shows(Resource::Topic(&topic.name)))
+            && image.topics().chain(image.soft_deleted_topics()).all(|topic| shows(Resource::Topic(&topic.name)))
             && groups.all(|group| shows(Resource::Group(group)));
         self.mirrors.retain(|it| shows(Resource::Topic(&it.topic)));
         for groups in self.mirrors.iter_mut().map(|it| &mut it.groups_on_both_sides) {

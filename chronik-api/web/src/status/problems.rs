@@ -36,7 +36,7 @@ pub(super) fn report(Problem { kind, urgent, what, todo, command, remedies }: Pr
 
 impl Sampler {
     /// The problem of a broker that has not started.
-    pub fn problem_at_start(&self) -> Option<status::Problem> {
+    pub(crate) fn problem_at_start(&self) -> Option<status::Problem> {
         let why = self.readiness.get().err()?;
         Some(report(not_ready(&why, self.observed.quorum().as_ref(), &self.status_command)))
     }
@@ -115,7 +115,11 @@ impl Sampler {
             unconnected: links.map_or_else(Vec::new, |(links, quorum)| links.unconnected(image, quorum)),
             other_transports: self.observed.links().map_or_else(Vec::new, |links| links.other_transports(image)),
             replication_transport: self.observed.links().map_or("tcp", |links| links.replication_transport(broker)),
-            obstacles: broker.cluster.as_ref().map(|cluster| cluster.controller_client.obstacles()).unwrap_or_default(),
+            demotion_reasons: broker
+                .cluster
+                .as_ref()
+                .map(|cluster| cluster.controller_client.demotion_reasons())
+                .unwrap_or_default(),
             quorum,
             nodes,
             logs: broker.partitions.facts(),
@@ -125,7 +129,7 @@ impl Sampler {
             certificates: self.observed.certificates(now).into_iter().map(certificate).collect(),
             oldest_transaction: millis(broker.transactions.sample().oldest_ms),
             transaction_max: transactions.max_timeout_ms.duration(),
-            waiting_logins: broker.authentication.turns.delayed(),
+            waiting_logins: broker.authentication.login_throttle.delayed(),
             unfinalized_for: self.observed.upgrade.unfinalized_for(now),
             descriptors: process.open_fds.zip(process.max_fds),
             free_bytes_min: broker.config.storage.segment.free_bytes_min.as_u64(),
@@ -139,8 +143,8 @@ fn in_order(mut all: Vec<status::Problem>) -> Vec<status::Problem> {
     let mut seen = BTreeSet::new();
     all.retain(|it| seen.insert((it.problem.clone(), subject(it))));
     // Kinds of a later release come last.
-    let place = |name: &str| Kind::ALL.iter().position(|kind| kind.name() == name).unwrap_or(usize::MAX);
-    all.sort_by_cached_key(|it| (!it.urgent, place(&it.problem)));
+    let rank = |name: &str| Kind::ALL.iter().position(|kind| kind.name() == name).unwrap_or(usize::MAX);
+    all.sort_by_cached_key(|it| (!it.urgent, rank(&it.problem)));
     all
 }
 
@@ -187,8 +191,8 @@ fn compactions(broker: &Broker) -> Vec<CompactionFacts> {
         Some(CompactionFacts {
             partition: format!("{}-{}", partition.topic(), partition.index()),
             due_for: sample.due_for.unwrap_or_default(),
-            is_blocked: sample.obstacle.is_some(),
-            has_invalid_batch: sample.obstacle == Some(chronik_runtime::metrics::CompactionObstacle::UnreadableBatch),
+            is_blocked: sample.blocker.is_some(),
+            has_invalid_batch: sample.blocker == Some(chronik_runtime::metrics::CompactionBlocker::UnreadableBatch),
         })
     };
     broker.partitions.all().into_iter().filter_map(of).collect()

@@ -70,12 +70,12 @@ impl<'a> Shares<'a> {
 }
 
 /// A group without a commit may have any lag.
-pub fn greatest_lag_first(one: &Lag<'_>, other: &Lag<'_>) -> Ordering {
+pub(crate) fn greatest_lag_first(one: &Lag<'_>, other: &Lag<'_>) -> Ordering {
     let rank = |lag: &Lag<'_>| (lag.group.has_no_commit, lag.records);
     rank(other).cmp(&rank(one)).then_with(|| one.group.name.cmp(&other.group.name))
 }
 
-pub fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {
+pub(crate) fn group_summary(lag: &Lag<'_>, shares: &Shares<'_>) -> Value {
     let group = lag.group;
     json!({
         "group": group.name,

@@ -58,7 +58,7 @@ pub fn find<'a>(
 }
 
 /// Adds those that may have records to the summary of a group: as `uncommitted`, and to the partitions whose lag is `unknown`.
-pub fn add_to_summary(summary: &mut Value, partitions: &[Uncommitted<'_>]) {
+pub(crate) fn add_to_summary(summary: &mut Value, partitions: &[Uncommitted<'_>]) {
     let count = partitions.iter().filter(|it| it.lag_max != Some(0)).count() as u64;
     summary["unknown"] = (summary["unknown"].as_u64().unwrap_or(0) + count).into();
     summary["uncommitted"] = count.into();

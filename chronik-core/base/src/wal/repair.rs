@@ -17,12 +17,12 @@ pub enum Inspected {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Damage {
     pub offsets: Range<Offset>,
-    pub remains: Remains,
+    pub corrupt_data: CorruptData,
 }
 
 /// What is left of damaged runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Remains {
+pub enum CorruptData {
     /// Their file is missing.
     Nothing,
     /// The wrong bytes of one run, and the CRC-32C of the right ones.

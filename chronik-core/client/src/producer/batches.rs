@@ -11,39 +11,42 @@ use chronik_wire::compression::deflate;
 
 /// What the producer keeps of a record besides its bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Mark {
+pub(super) struct RecordContext {
     pub origin: Origin,
     /// The number of records before it.
     pub index: u64,
     /// The caller has chosen its partition.
-    pub is_placed: bool,
+    pub has_explicit_partition: bool,
 }
 
 /// A batch that takes records.
 pub(super) struct Filling {
     pub records: Builder,
-    marks: Vec<Mark>,
+    contexts: Vec<RecordContext>,
 }
 
 impl Filling {
     /// `first` is the time of the first record.
     pub fn new(first: Timestamp) -> Self {
-        Self { records: Builder::new(first), marks: Vec::new() }
+        Self { records: Builder::new(first), contexts: Vec::new() }
     }
 
-    pub fn push(&mut self, mark: Mark, record: &RecordOut<'_>) {
+    pub fn push(&mut self, context: RecordContext, record: &RecordOut<'_>) {
         self.records.push(record);
-        self.marks.push(mark);
+        self.contexts.push(context);
     }
 
     /// **Copies** a record of another batch.
-    pub fn copy(&mut self, (mark, time, record): (Mark, Timestamp, Record<'_>)) {
+    pub fn copy(&mut self, (context, time, record): (RecordContext, Timestamp, Record<'_>)) {
         let headers: Vec<_> = record.headers().map(|header| (header.key, header.value)).collect();
-        self.push(mark, &RecordOut { timestamp: Some(time), key: record.key, value: record.value, headers: &headers });
+        self.push(
+            context,
+            &RecordOut { timestamp: Some(time), key: record.key, value: record.value, headers: &headers },
+        );
     }
 
     pub fn finish(self, partition: i32, rest: Option<Box<Outgoing>>) -> Outgoing {
-        Outgoing { partition, batch: self.records.build(), marks: self.marks, may_be_written: false, rest }
+        Outgoing { partition, batch: self.records.build(), contexts: self.contexts, may_be_written: false, rest }
     }
 }
 
@@ -51,7 +54,7 @@ impl Filling {
 pub(super) struct Outgoing {
     pub partition: i32,
     pub batch: Batch,
-    pub marks: Vec<Mark>,
+    pub contexts: Vec<RecordContext>,
     /// It was sent, and the broker has not said whether it was appended.
     pub may_be_written: bool,
     /// The batch that follows in its partition, after a split.
@@ -59,17 +62,17 @@ pub(super) struct Outgoing {
 }
 
 impl Outgoing {
-    pub fn records(&self) -> impl Iterator<Item = (Mark, Timestamp, Record<'_>)> {
+    pub fn records(&self) -> impl Iterator<Item = (RecordContext, Timestamp, Record<'_>)> {
         let base = self.batch.header.base_timestamp.0;
         // The records come from a builder, so they are valid.
-        let records = Records::new(&self.batch.records).flatten().zip(&self.marks);
-        records.map(move |(record, mark)| (*mark, Timestamp(base.wrapping_add(record.timestamp_delta)), record))
+        let records = Records::new(&self.batch.records).flatten().zip(&self.contexts);
+        records.map(move |(record, context)| (*context, Timestamp(base.wrapping_add(record.timestamp_delta)), record))
     }
 
     /// Moves the records from the index `wrong` on, or else the second half, to a batch that follows. Returns false if
     /// no record would stay.
     pub fn split(&mut self, wrong: Option<usize>) -> bool {
-        let at = wrong.filter(|at| *at < self.marks.len()).unwrap_or(self.marks.len() / 2);
+        let at = wrong.filter(|at| *at < self.contexts.len()).unwrap_or(self.contexts.len() / 2);
         let mut parts = [None, None];
         for (index, record) in self.records().enumerate() {
             parts[usize::from(index >= at)].get_or_insert_with(|| Filling::new(record.1)).copy(record);
@@ -104,7 +107,7 @@ mod tests {
         let mut batch = Filling::new(Timestamp(0));
         for (index, value) in (0..).zip(values) {
             let record = RecordOut { value: Some(value.as_bytes()), ..RecordOut::default() };
-            batch.push(Mark { index, ..Mark::default() }, &record);
+            batch.push(RecordContext { index, ..RecordContext::default() }, &record);
         }
         batch.finish(0, None)
     }
@@ -134,7 +137,7 @@ mod tests {
             assert_eq!(values, [&b"a"[..], b"b", b"c"][..first]);
             let mut rest = batch.rest.expect("the second part");
             while rest.split(None) {}
-            assert_eq!((rest.marks.len(), rest.marks[0].index), (1, first as u64));
+            assert_eq!((rest.contexts.len(), rest.contexts[0].index), (1, first as u64));
         }
     }
 }

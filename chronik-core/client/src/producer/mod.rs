@@ -18,7 +18,7 @@ mod batches;
 use crate::fetcher::millis;
 use crate::partitioner::partition_of_key;
 use crate::{Client, ClientError, Pending, Retries, Role, To, Topic, check};
-use batches::{Filling, Mark, Outgoing};
+use batches::{Filling, Outgoing, RecordContext};
 use chronik_core::batch::{Compression, RecordOut, sequence_after};
 use chronik_core::ids::ProducerId;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -105,7 +105,7 @@ pub struct Producer {
     waiting: Vec<Outgoing>,
     in_flight: Vec<(Vec<Outgoing>, Sent)>,
     /// The first record that was given up, whether it may be written, and why.
-    failed: Option<(Mark, bool, Arc<ClientError>)>,
+    failed: Option<(RecordContext, bool, Arc<ClientError>)>,
     written: Written,
     looked_at: Instant,
     is_deleted: bool,
@@ -186,9 +186,9 @@ impl Producer {
             chosen = self.choose(partition, record.key);
         }
         let time = record.timestamp.unwrap_or_else(chronik_wire::now);
-        let mark = Mark { origin, index: self.pushed, is_placed: partition.is_some() };
+        let context = RecordContext { origin, index: self.pushed, has_explicit_partition: partition.is_some() };
         let batch = self.filling.entry(chosen).or_insert_with(|| Filling::new(time));
-        batch.push(mark, &RecordOut { timestamp: Some(time), ..*record });
+        batch.push(context, &RecordOut { timestamp: Some(time), ..*record });
         self.filling_bytes += bytes;
         self.pushed += 1;
         Ok(())
@@ -228,7 +228,7 @@ impl Producer {
 
     /// Sends the waiting batches to their leaders.
     fn transmit(&mut self, client: &mut Client) {
-        self.note_closed_connections(client);
+        self.record_closed_connections(client);
         let acks = if self.confirms { Acks::Leader } else { self.acks };
         let mut by_leader: BTreeMap<i32, Vec<Outgoing>> = BTreeMap::new();
         for batch in take(&mut self.waiting) {
@@ -289,7 +289,7 @@ impl Producer {
                 for batch in batches {
                     let failed = match &answers {
                         Ok(Some(answers)) => self.take_answer(answers.get(&batch.partition), batch),
-                        Ok(None) => self.note_written(batch, -1),
+                        Ok(None) => self.record_written(batch, -1),
                         Err(why) => Some((batch, why.clone())),
                     };
                     is_repeated |= failed.is_some_and(|(batch, why)| self.repeat(batch, why, &retries));
@@ -326,7 +326,7 @@ impl Producer {
         match (code, batch.may_be_written) {
             // A duplicate was appended by the first attempt, too long ago for its offset to be known.
             (ErrorCode::NONE, _) | (ErrorCode::DUPLICATE_SEQUENCE_NUMBER, true) => {
-                return self.note_written(batch, answer.map_or(-1, |answer| answer.base_offset));
+                return self.record_written(batch, answer.map_or(-1, |answer| answer.base_offset));
             }
             (ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE, false) if batch.split(None) => {
                 self.batch_bytes = self.batch_bytes.min(bytes / 2);
@@ -341,11 +341,11 @@ impl Producer {
         None
     }
 
-    fn note_written(&mut self, batch: Outgoing, offset: i64) -> Failed {
+    fn record_written(&mut self, batch: Outgoing, offset: i64) -> Failed {
         let next = self.sequences.get_or_insert_default().entry(batch.partition).or_default();
         *next = sequence_after(*next, batch.batch.header.records_count);
-        self.written.records += batch.marks.len() as u64;
-        self.written.bytes += batch.marks.iter().map(|mark| mark.origin.bytes as u64).sum::<u64>();
+        self.written.records += batch.contexts.len() as u64;
+        self.written.bytes += batch.contexts.iter().map(|context| context.origin.bytes as u64).sum::<u64>();
         self.written.batches += 1;
         self.written.offsets.insert(batch.partition, offset);
         self.waiting.extend(batch.rest.map(|rest| *rest));
@@ -369,7 +369,7 @@ impl Producer {
     }
 
     fn give_up(&mut self, batch: &Outgoing, why: Arc<ClientError>) {
-        let first = batch.marks.first().copied().unwrap_or_default();
+        let first = batch.contexts.first().copied().unwrap_or_default();
         if self.failed.as_ref().is_none_or(|(earlier, ..)| first.index < earlier.index) {
             self.failed = Some((first, batch.may_be_written, why));
         }
@@ -385,7 +385,7 @@ impl Producer {
 
     /// Reads the topic again, while nothing is in flight. If that fails, the producer keeps what it knows.
     fn look(&mut self, client: &mut Client) {
-        self.note_closed_connections(client);
+        self.record_closed_connections(client);
         let described = client.describe_topic(&self.topic.name, false);
         self.is_deleted =
             described.as_ref().is_err_and(|why| why.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
@@ -402,7 +402,7 @@ impl Producer {
     }
 
     /// With acks=0, a broker that refuses a batch can only close the connection. A response tells whether that was why.
-    fn note_closed_connections(&mut self, client: &mut Client) {
+    fn record_closed_connections(&mut self, client: &mut Client) {
         let before = client.connections.len();
         if self.acks == Acks::None {
             client.connections.retain(|_, connection| !connection.is_closed());
@@ -420,10 +420,10 @@ impl Producer {
         let batches =
             waiting.iter().flat_map(|first| std::iter::successors(Some(first), |batch| batch.rest.as_deref()));
         let mut records: Vec<_> = batches.flat_map(|batch| batch.records().map(|one| (batch.partition, one))).collect();
-        records.sort_by_key(|(_, (mark, ..))| mark.index);
-        for (partition, (mark, time, record)) in records {
-            let chosen = self.choose(mark.is_placed.then_some(partition), record.key);
-            self.filling.entry(chosen).or_insert_with(|| Filling::new(time)).copy((mark, time, record));
+        records.sort_by_key(|(_, (context, ..))| context.index);
+        for (partition, (context, time, record)) in records {
+            let chosen = self.choose(context.has_explicit_partition.then_some(partition), record.key);
+            self.filling.entry(chosen).or_insert_with(|| Filling::new(time)).copy((context, time, record));
         }
         self.finish_batches();
     }

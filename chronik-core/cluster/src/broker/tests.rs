@@ -1,21 +1,21 @@
 //! A node of a cluster that misses changes of the metadata, lacks a storage engine, or cannot delete its logs.
 
 mod disks;
-mod disks_kept;
 mod disks_late;
+mod disks_soft_deleted;
 mod full_disks;
 mod mounts;
-mod spares;
+mod stale_copies;
 
 use super::*;
 use crate::fixtures::context;
 use bytes::Bytes;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::compaction::{Progress, progress};
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::ids::{Offset, TopicId};
 use chronik_core::metadata::controller::{self, FirstStart, NewTopic, Reassignment, Registration, Verdict};
-use chronik_core::metadata::log_marks::Stray;
+use chronik_core::metadata::log_identity::Stray;
 use chronik_core::metadata::records::{ConfigRecord, TopicDeletedRecord};
 use chronik_core::metadata::{ClusterDefaults, Record};
 use chronik_core::pending::Pending;
@@ -25,7 +25,7 @@ use chronik_kit::failing::{FailingEngine, Failures};
 use chronik_kit::wait::Wait;
 use chronik_replicas::engines::copies::Copies;
 use chronik_replicas::engines::{Engines, Orders};
-use chronik_replicas::partitions::table::marking;
+use chronik_replicas::partitions::table::identities;
 use chronik_runtime::clock::Clock;
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use std::sync::atomic::Ordering;
@@ -215,9 +215,9 @@ async fn a_returning_node_deletes_its_former_logs_in_all_engines() {
         let node = cluster.start().await;
         add_record(&node).await;
         let engines = node.partitions.engines();
-        engines.mark(LOG).await.expect("marked");
+        engines.write_log_identity(LOG).await.expect("marked");
         let copy = Copies::of(engines, LOG)
-            .open_copy(&Place::named("cold"), &engines.paired_log(LOG).expect("open"), 1 << 20)
+            .open_copy(&LogLocation::named("cold"), &engines.paired_log(LOG).expect("open"), 1 << 20)
             .await;
         append(&*copy.expect("created").log).await;
         stop(node).await;
@@ -234,7 +234,7 @@ async fn a_replica_that_has_left_and_returned_unseen_begins_empty() {
         let mut cluster = Cluster::new(&[2, 1]);
         let mut node = cluster.start().await;
         add_record(&node).await;
-        node.partitions.engines().mark(LOG).await.expect("marked");
+        node.partitions.engines().write_log_identity(LOG).await.expect("marked");
         let delta = Delta { changes: [cluster.reassign(&[2]).changes, cluster.reassign(&[2, 1]).changes].concat() };
         if is_down {
             stop(node).await;
@@ -269,7 +269,7 @@ async fn changes_do_not_wait_for_the_disk_and_a_log_is_deleted_before_it_is_crea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_of_a_cancelled_move_becomes_remains_if_the_partition_has_no_leader() {
+async fn the_log_of_a_cancelled_move_is_quarantined_if_the_partition_has_no_leader() {
     let mut cluster = Cluster::new(&[2]);
     cluster.reassign(&[2, 1]);
     let node = cluster.start().await;
@@ -283,11 +283,11 @@ async fn the_log_of_a_cancelled_move_becomes_remains_if_the_partition_has_no_lea
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unmarked_log_is_kept_until_a_new_replica_sets_it_aside() {
+async fn a_log_without_identity_is_kept_until_a_new_replica_quarantines_it() {
     let mut cluster = Cluster::new(&[2]);
     cluster.write("segment", 2, None).await;
     let node = cluster.start().await;
-    assert_eq!(node.partitions.engines().strays(), [(LOG, Stray::Unmarked)]);
+    assert_eq!(node.partitions.engines().strays(), [(LOG, Stray::NoIdentity)]);
     let delta = cluster.reassign(&[2, 1]);
     cluster.tell(&node, delta).await;
     assert_eq!((end(&node), node.partitions.engines().strays()), (Some(Offset(0)), Vec::new()));
@@ -320,7 +320,7 @@ async fn a_failed_deletion_ends_all_replicas_of_the_topic_and_is_repeated() {
     cluster.tell(&node, delta).await;
     assert!(node.partitions.assigned(|_| true).is_empty() && cluster.has("segment", ""));
     cluster.failures.deletions.store(false, Ordering::Relaxed);
-    tokio::spawn(marking::run(node.partitions.clone()));
+    tokio::spawn(identities::run(node.partitions.clone()));
     Wait::at_most(Duration::from_secs(60))
         .until_async("the logs are closed", async || node.partitions.engines().usage().logs == 0)
         .await;
@@ -379,7 +379,7 @@ async fn a_replica_that_was_filled_again_wins_against_a_returned_engine() {
     let node = cluster.start().await;
     let engines = node.partitions.engines();
     Copies::of(engines, LOG)
-        .open_copy(&Place::named("cold"), &engines.paired_log(LOG).expect("open"), 1 << 20)
+        .open_copy(&LogLocation::named("cold"), &engines.paired_log(LOG).expect("open"), 1 << 20)
         .await
         .expect("created");
     stop(node).await;
@@ -392,7 +392,7 @@ async fn a_replica_that_was_filled_again_wins_against_a_returned_engine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_was_filled_again_wins_after_transient_failures_of_its_mark() {
+async fn a_replica_that_was_filled_again_wins_after_transient_failures_of_its_role() {
     let mut cluster = Cluster::new(&[2, 1]);
     let fence = vec![(ME, cluster.image.broker(ME).expect("registered").epoch)];
     cluster.apply(controller::update_broker_states(&cluster.image, &Verdict { fence, ..Verdict::default() }).records);

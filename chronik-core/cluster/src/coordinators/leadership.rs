@@ -1,8 +1,8 @@
-//! Whether this node still leads a partition. [`chronik_core::vitals::confirmation`] has the rule.
+//! Whether this node still leads a partition. [`chronik_core::outlier::confirmation`] has the rule.
 
 use crate::quorum::controller_client::ControllerClient;
 use chronik_core::ids::NodeId;
-use chronik_core::vitals::confirmation::Followers;
+use chronik_core::outlier::confirmation::Followers;
 use chronik_replicas::metadata::MetadataLog;
 use chronik_replicas::partitions::Partition;
 use std::time::Duration;

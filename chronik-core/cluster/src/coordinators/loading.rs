@@ -59,7 +59,7 @@ pub async fn load<M: StateMachine>(
 }
 
 /// Waits until the partition's whole log is committed, and returns its status then.
-pub async fn all_committed(partition: &Arc<Partition>) -> Result<ReplicaStatus, LoadError> {
+pub(crate) async fn all_committed(partition: &Arc<Partition>) -> Result<ReplicaStatus, LoadError> {
     let wake = Arc::new(Notify::new());
     loop {
         partition.wake_on_change(&wake);

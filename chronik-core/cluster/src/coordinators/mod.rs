@@ -171,7 +171,7 @@ impl<K: Kind> Coordinators<K> {
     }
 
     /// The coordinator of a partition of the topic, if it runs on this broker.
-    pub fn find_partition(&self, topic: &Topic, index: i32) -> Result<Arc<Shard<K>>, ErrorCode> {
+    pub(crate) fn find_partition(&self, topic: &Topic, index: i32) -> Result<Arc<Shard<K>>, ErrorCode> {
         let shards = self.shards.read().unwrap_or_else(PoisonError::into_inner);
         let running = shards.get(&index).filter(|running| running.topic == topic.id);
         match running {
@@ -190,7 +190,7 @@ impl<K: Kind> Coordinators<K> {
 
     /// Runs a command on each loaded coordinator, with metadata that has all topics that its records can name. Omits
     /// coordinators whose leadership is not published yet.
-    pub fn with_current_image(&self, command: impl Fn(&Image, &mut K::Machine)) {
+    pub(crate) fn with_current_image(&self, command: impl Fn(&Image, &mut K::Machine)) {
         for shard in self.shards() {
             shard.if_loaded(|machine, _| {
                 let (image, log) = (self.metadata.image(), shard.partition().id());

@@ -264,8 +264,8 @@ impl<K: Kind> Shard<K> {
                 }
             };
             match appended {
-                Ok((placed, ack)) => {
-                    return state.awaiting.push_back(Appended { ticket, at: placed.base_offset, ack });
+                Ok((info, ack)) => {
+                    return state.awaiting.push_back(Appended { ticket, at: info.base_offset, ack });
                 }
                 Err(AppendError::Leader(leader::Refused::Producer(why))) => {
                     return state.coordinator.refused(ticket, why, now);

@@ -40,7 +40,7 @@ impl InternalTopic {
         image.topic(&self.topic.name).is_some()
     }
 
-    fn note_refusal(&self, why: String) {
+    fn record_refusal(&self, why: String) {
         *lock(&self.refusal) = Some((self.context.runtime.monotonic(), why));
     }
 
@@ -58,7 +58,7 @@ impl InternalTopic {
             if self.logged_too_few.swap(registered, Ordering::Relaxed) != registered {
                 tracing::warn!("{} have no coordinator yet: {why}", self.what);
             }
-            self.note_refusal(why);
+            self.record_refusal(why);
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
         // The controller adds the replicas that cordoned nodes cannot take now.
@@ -74,7 +74,7 @@ impl InternalTopic {
                     if *why == ErrorCode::INVALID_CONFIG {
                         text += ". First check that the engine of storage.internal_engine has started on all nodes";
                     }
-                    self.note_refusal(text);
+                    self.record_refusal(text);
                 }
                 Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
             }
@@ -82,7 +82,7 @@ impl InternalTopic {
     }
 
     /// Starts a task that ends when the topic exists.
-    pub fn create_again(self: Arc<Self>) {
+    pub(crate) fn create_again(self: Arc<Self>) {
         let name = &self.topic.name;
         tracing::warn!("{name} was deleted: the stored {} are lost, and it is created again without them", self.what);
         let runtime = self.context.runtime.clone();

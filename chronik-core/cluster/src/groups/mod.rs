@@ -12,8 +12,8 @@ use chronik_config::{ByteSize, Config, ConsumerGroups as ConsumerGroupsConfig, M
 use chronik_core::coordinator::snapshot;
 use chronik_core::group::consumer::assignor::Assignor;
 use chronik_core::group::consumer::{self, Migration};
-use chronik_core::group::kept_offsets::{is_kept, kept_id};
 use chronik_core::group::records::CommittedOffset;
+use chronik_core::group::soft_deleted_offsets::{is_soft_deleted, soft_deleted_id};
 use chronik_core::group::{Coordinator, Reply, Settings};
 use chronik_core::ids::{NodeId, TopicId};
 use chronik_core::metadata::controller::NewTopic;
@@ -60,7 +60,7 @@ impl Kind for ConsumerGroups {
         let image = self.metadata.image();
         machine.set_image(&image);
         machine.loaded(now, |name: &str, committed: &CommittedOffset| match image.topic(name) {
-            _ if is_kept(&image, name, committed) => false,
+            _ if is_soft_deleted(&image, name, committed) => false,
             Some(topic) => committed.topic != TopicId::NONE && committed.topic != topic.id,
             None => true,
         });
@@ -190,7 +190,7 @@ impl Groups {
     }
 
     /// The coordinator of the groups in this partition of `__consumer_offsets`, if it runs on this broker.
-    pub fn find_partition(&self, topic: &Topic, index: i32) -> Result<Arc<GroupShard>, ErrorCode> {
+    pub(crate) fn find_partition(&self, topic: &Topic, index: i32) -> Result<Arc<GroupShard>, ErrorCode> {
         self.coordinators.find_partition(topic, index)
     }
 
@@ -215,7 +215,7 @@ impl Groups {
         for shard in self.shards() {
             shard.if_loaded(|coordinator, _| {
                 coordinator.follow_topic(image, id);
-                if image.existing_or_kept(id).is_none() {
+                if image.existing_or_soft_deleted(id).is_none() {
                     coordinator.forget_shared_topics(|topic| topic == id);
                 }
             });
@@ -243,14 +243,14 @@ impl Groups {
                 samples.extend(coordinator.groups().map(|(id, group)| {
                     GroupSample {
                         group: id.to_owned(),
-                        kind: group.roster_type().map_or("classic", |group_type| group_type.name()),
+                        kind: group.group_type().map_or("classic", |group_type| group_type.name()),
                         protocol_type: group.protocol_type.clone().unwrap_or_default(),
                         state: group.state_name().to_owned(),
                         members: group.member_ids().count(),
                         partitions: group
                             .offsets
                             .iter()
-                            .filter(|(topic, ..)| kept_id(topic).is_none())
+                            .filter(|(topic, ..)| soft_deleted_id(topic).is_none())
                             .map(|(topic, partition, committed)| PartitionLag {
                                 topic: topic.to_owned(),
                                 partition,
@@ -288,7 +288,7 @@ impl Groups {
         loop {
             timer.tick().await;
             self.coordinators.with_current_image(|image, groups| {
-                groups.forget_shared_topics(|topic| image.existing_or_kept(topic).is_none());
+                groups.forget_shared_topics(|topic| image.existing_or_soft_deleted(topic).is_none());
                 groups.follow_topics(image);
             });
             metrics.groups_expired_offsets.add(self.expire() as u64);

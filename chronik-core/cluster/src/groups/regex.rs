@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::task::{Context, Poll, Waker};
 
 /// A search lets other tasks run after this many steps. A step compares a character of a name with an item of an expression.
-const STEPS_PER_TURN: usize = 1 << 20;
+const STEPS_PER_YIELD: usize = 1 << 20;
 
 /// Compiles an expression for the names of topics, or says why it is invalid.
 pub fn compile(text: &str) -> Result<Regex, String> {
@@ -54,7 +54,7 @@ pub async fn search(
                 found.insert((*name).to_owned());
             }
             steps += items * name.len();
-            if steps > STEPS_PER_TURN {
+            if steps > STEPS_PER_YIELD {
                 steps = 0;
                 yield_now().await;
             }

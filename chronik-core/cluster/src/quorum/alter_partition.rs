@@ -14,7 +14,7 @@ use super::controller_client::ControllerClient;
 use super::large_packets;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use chronik_core::metadata::controller::{AlterPartitions, WantedInSync, can_replace_leader};
-use chronik_core::metadata::obstacles::{Obstacle, Obstacles};
+use chronik_core::metadata::demotion_reasons::{DemotionReason, DemotionReasons};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
 use chronik_core::partition::in_sync::{InSyncCause, InSyncMove};
@@ -57,8 +57,8 @@ pub async fn run(
             continue;
         }
         let mut requested: BTreeMap<LogId, InSyncRequest> = BTreeMap::new();
-        let obstacles = controller_client.obstacles();
-        let hindered = obstacles.hindered_followers(node);
+        let demotion_reasons = controller_client.demotion_reasons();
+        let blocked = demotion_reasons.blocked_followers(node);
         let image = metadata.image();
         // Determined here, because `may_join` runs under the lock of a partition.
         let is_current = |broker: &Broker| partitions.session(broker.id).is_none_or(|epoch| epoch == broker.epoch);
@@ -73,10 +73,11 @@ pub async fn run(
             let log = partition.id();
             let may_join = |follower| {
                 eligible.get(&follower).is_some_and(|broker| broker.serves(log))
-                    && (!obstacles.has(follower, Obstacle::impairs) || needs_impaired(&image, &obstacles, log))
+                    && (!demotion_reasons.has(follower, DemotionReason::impairs)
+                        || needs_impaired(&image, &demotion_reasons, log))
             };
-            if let Some(mut in_sync_request) = partition.next_in_sync_request(&hindered, may_join) {
-                in_sync_request.moves.iter_mut().for_each(|moved| obstacles.explain(moved));
+            if let Some(mut in_sync_request) = partition.next_in_sync_request(&blocked, may_join) {
+                in_sync_request.moves.iter_mut().for_each(|moved| demotion_reasons.explain(moved));
                 requested.insert(log, in_sync_request);
             }
             if check % CHECKS_PER_SEARCH == 0 {
@@ -164,9 +165,11 @@ pub async fn run(
 }
 
 /// Whether the partition would have too few in-sync replicas without those of impaired brokers.
-fn needs_impaired(image: &Image, obstacles: &Obstacles, log: LogId) -> bool {
+fn needs_impaired(image: &Image, demotion_reasons: &DemotionReasons, log: LogId) -> bool {
     let known = image.topic_by_id(log.topic).zip(image.partition(log.topic, log.partition));
-    known.is_some_and(|(topic, state)| obstacles.unimpaired(&state.isr, state.in_sync_min(&topic.config)).is_none())
+    known.is_some_and(|(topic, state)| {
+        demotion_reasons.unimpaired(&state.isr, state.in_sync_min(&topic.config)).is_none()
+    })
 }
 
 /// The partitions that this node leads, and whose change to `fsync` is not complete.
@@ -188,7 +191,7 @@ async fn report_lacking_leaders(controller_client: &ControllerClient, lacking: V
 }
 
 /// Logs and counts replicas that joined or left in-sync sets: one line for each replica, cause and topic.
-pub fn log_moves(image: &Image, moves: impl IntoIterator<Item = (LogId, InSyncMove)>, metrics: &Metrics) {
+pub(crate) fn log_moves(image: &Image, moves: impl IntoIterator<Item = (LogId, InSyncMove)>, metrics: &Metrics) {
     let mut lines: BTreeMap<(InSyncMove, TopicId), Vec<i32>> = BTreeMap::new();
     for (log, moved) in moves {
         let count = if moved.joins { &metrics.in_sync_joined } else { &metrics.in_sync_left };

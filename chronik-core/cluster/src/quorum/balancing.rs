@@ -1,4 +1,4 @@
-//! Collects the loads of all nodes, starts the rebalances that [`Balancer`] decides, and measures the [`Rooms`] for copies.
+//! Collects the loads of all nodes, starts the rebalances that [`Balancer`] decides, and measures the [`ClusterSpace`] for copies.
 //!
 //! The controller asks for the loads when it needs them, so no plan is based on an old report. Plans are computed outside the
 //! thread of the Raft group.
@@ -8,10 +8,10 @@ use super::load::Traffic;
 use async_trait::async_trait;
 use chronik_config::{Config, Rebalance};
 use chronik_core::ids::NodeId;
+use chronik_core::metadata::cluster_space::ClusterSpace;
 use chronik_core::metadata::controller::balance::{self, Action, Balancer, Load, Loads, Proposal};
 use chronik_core::metadata::controller::{Decision, NoRebalance, check_rebalance};
 use chronik_core::metadata::rebalancing::Mode;
-use chronik_core::metadata::rooms::Rooms;
 use chronik_core::metadata::{Change, Delta, Image};
 use chronik_replicas::metadata::{MetadataListener, MetadataLog};
 use chronik_replicas::partitions::PartitionTable;
@@ -26,9 +26,9 @@ const LOAD_TIMEOUT: Duration = Duration::from_secs(5);
 /// The nodes that are asked at a time, so that their reports do not delay Raft's messages.
 const ASKED_MAX: usize = 8;
 /// How often the disks are measured while replicas are copied.
-const ROOMS_EVERY: Duration = Duration::from_secs(5);
+const MEASURE_SPACE_EVERY: Duration = Duration::from_secs(5);
 /// How often a node checks meanwhile whether it is the controller, and whether other nodes are active.
-const ROOMS_CHECK_EVERY: Duration = Duration::from_millis(250);
+const SPACE_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// Asks nodes for their loads.
 #[async_trait]
@@ -137,7 +137,7 @@ impl Balancing {
     /// The newest image, with the demotion reasons of the brokers.
     fn image(&self) -> Arc<Image> {
         let mut image = Image::clone(&self.metadata.image());
-        image.set_obstacles(self.controller_client.obstacles());
+        image.set_demotion_reasons(self.controller_client.demotion_reasons());
         Arc::new(image)
     }
 
@@ -155,28 +155,28 @@ impl Balancing {
     }
 
     /// Measures the disks while this node is the controller and replicas are copied on request.
-    pub async fn measure_rooms(self: Arc<Self>) {
+    pub async fn measure_cluster_space(self: Arc<Self>) {
         let mut images = self.metadata.subscribe();
-        while images.wait_for(|image| image.needs_rooms()).await.is_ok() {
+        while images.wait_for(|image| image.needs_cluster_space()).await.is_ok() {
             let (mut due, mut measured) = (self.runtime.monotonic(), Vec::new());
-            while self.controller_client.is_controller() && self.metadata.image().needs_rooms() {
+            while self.controller_client.is_controller() && self.metadata.image().needs_cluster_space() {
                 let image = self.metadata.image();
                 let nodes = active_nodes(&image);
                 if nodes != measured || self.runtime.monotonic() >= due {
                     let mut loads = self.loads().await;
                     // A node without an answer gets no limit, since its release may report no load.
                     if loads.len() < nodes.len() {
-                        self.runtime.sleep(ROOMS_CHECK_EVERY).await;
+                        self.runtime.sleep(SPACE_CHECK_EVERY).await;
                         loads.extend(self.loads().await);
                     }
-                    let rooms = Arc::new(Rooms::new(&image, &loads));
-                    *lock(&self.controller_client.rooms) = rooms;
-                    (due, measured) = (self.runtime.monotonic() + ROOMS_EVERY, nodes);
+                    let cluster_space = Arc::new(ClusterSpace::new(&image, &loads));
+                    *lock(&self.controller_client.cluster_space) = cluster_space;
+                    (due, measured) = (self.runtime.monotonic() + MEASURE_SPACE_EVERY, nodes);
                 }
-                self.runtime.sleep(ROOMS_CHECK_EVERY).await;
+                self.runtime.sleep(SPACE_CHECK_EVERY).await;
             }
-            *lock(&self.controller_client.rooms) = Arc::default();
-            self.runtime.sleep(ROOMS_CHECK_EVERY).await;
+            *lock(&self.controller_client.cluster_space) = Arc::default();
+            self.runtime.sleep(SPACE_CHECK_EVERY).await;
         }
     }
 

@@ -5,19 +5,19 @@
 //! if the connection to the controller broke, as Kafka's brokers do; the client may then learn that its change has
 //! already been made.
 
+use super::demotion_reasons::OwnDemotionReasons;
 use super::network::RaftNetwork;
 use super::node::LocalRequest;
-use super::obstacles::OwnObstacles;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
+use chronik_core::metadata::cluster_space::ClusterSpace;
 use chronik_core::metadata::controller::HeartbeatAnswer;
-use chronik_core::metadata::obstacles::{Obstacle, Obstacles};
+use chronik_core::metadata::demotion_reasons::{DemotionReason, DemotionReasons};
 use chronik_core::metadata::raft::Role;
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
-use chronik_core::metadata::rooms::Rooms;
+use chronik_core::outlier::confirmation::{Confirmation, Followers, Standing};
 use chronik_core::raft_transport::Message;
 use chronik_core::time::Monotonic;
-use chronik_core::vitals::confirmation::{Confirmation, Followers, Standing};
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
 use chronik_replicas::metadata::outage::Unwritable;
 use chronik_replicas::partitions::table::waits::Wait;
@@ -69,13 +69,13 @@ pub struct ControllerClient {
     pending: Mutex<BTreeMap<u64, PendingRequest>>,
     next: AtomicU64,
     /// The demotion reasons of all brokers, from the controller's last answer to a heartbeat.
-    obstacles: Mutex<Arc<Obstacles>>,
-    /// See [`Self::rooms`].
-    pub(super) rooms: Mutex<Arc<Rooms>>,
+    demotion_reasons: Mutex<Arc<DemotionReasons>>,
+    /// See [`Self::cluster_space`].
+    pub(super) cluster_space: Mutex<Arc<ClusterSpace>>,
     /// The state of this node's metadata log, for its heartbeats.
     pub(super) unwritable: Mutex<Option<Unwritable>>,
     /// Why this broker should not lead partitions.
-    pub own_obstacles: Arc<OwnObstacles>,
+    pub own_demotion_reasons: Arc<OwnDemotionReasons>,
     /// When the controller has last answered a heartbeat.
     pub(super) answered_at: Mutex<Option<Monotonic>>,
     pub(super) confirmation: Mutex<Confirmation>,
@@ -108,10 +108,10 @@ impl ControllerClient {
             locals,
             pending: Mutex::default(),
             next: AtomicU64::new(first + 1),
-            obstacles: Mutex::default(),
-            rooms: Mutex::default(),
+            demotion_reasons: Mutex::default(),
+            cluster_space: Mutex::default(),
             unwritable: Mutex::default(),
-            own_obstacles: Arc::default(),
+            own_demotion_reasons: Arc::default(),
             answered_at: Mutex::default(),
             confirmation: Mutex::default(),
             storage_wait: Mutex::default(),
@@ -142,19 +142,19 @@ impl ControllerClient {
 
     /// See [`Confirmation::confirms`].
     pub(crate) fn confirms_leader(&self, followers: Followers, session: Duration) -> bool {
-        let is_impaired = self.own_obstacles.has(Obstacle::impairs) || lock(&self.unwritable).is_some();
+        let is_impaired = self.own_demotion_reasons.has(DemotionReason::impairs) || lock(&self.unwritable).is_some();
         let node = Standing { is_controller: self.is_controller(), is_impaired, session };
         lock(&self.confirmation).confirms(node, followers, self.runtime.monotonic())
     }
 
     /// Why brokers should not lead partitions, as far as this node knows from the controller.
-    pub fn obstacles(&self) -> Arc<Obstacles> {
-        lock(&self.obstacles).clone()
+    pub fn demotion_reasons(&self) -> Arc<DemotionReasons> {
+        lock(&self.demotion_reasons).clone()
     }
 
     /// The last measurement of the disks, if this node is the controller and copies need one. Otherwise it is empty.
-    pub fn rooms(&self) -> Arc<Rooms> {
-        lock(&self.rooms).clone()
+    pub fn cluster_space(&self) -> Arc<ClusterSpace> {
+        lock(&self.cluster_space).clone()
     }
 
     /// Completes the request with this number.
@@ -165,7 +165,7 @@ impl ControllerClient {
     }
 
     /// Ends all requests to a node whose session has ended: their answers will not arrive.
-    pub fn session_lost(&self, node: NodeId) {
+    pub(crate) fn session_lost(&self, node: NodeId) {
         self.lock().retain(|_, pending| pending.node != node);
     }
 
@@ -276,8 +276,8 @@ impl ControllerClient {
     }
 
     fn answered(&self, answer: Answer) -> Attempt {
-        if let Answer::Heartbeat(HeartbeatAnswer { obstacles, .. }) = &answer {
-            *lock(&self.obstacles) = obstacles.clone();
+        if let Answer::Heartbeat(HeartbeatAnswer { demotion_reasons, .. }) = &answer {
+            *lock(&self.demotion_reasons) = demotion_reasons.clone();
             *lock(&self.answered_at) = Some(self.runtime.monotonic());
         }
         Attempt::Answered(answer)

@@ -315,7 +315,7 @@ impl Disk {
                 error = &why as &dyn std::error::Error,
                 "the metadata log cannot be written: this node confirms no metadata change until it can"
             );
-            self.note_failure(if is_full { Unwritable::Full } else { Unwritable::Failing });
+            self.record_failure(if is_full { Unwritable::Full } else { Unwritable::Failing });
             if !outage.wait(is_full).await {
                 return Err(why);
             }
@@ -340,7 +340,7 @@ impl Disk {
         is_released
     }
 
-    fn note_failure(&self, why: Unwritable) {
+    fn record_failure(&self, why: Unwritable) {
         let mut failed = lock(&self.failed);
         *failed = Some((failed.map_or(self.runtime.monotonic(), |(since, _)| since), why));
     }
@@ -453,7 +453,7 @@ impl Disk {
                 Ok(written) => written,
                 Err(_) => {
                     self.release_reserve();
-                    self.note_failure(Unwritable::Full);
+                    self.record_failure(Unwritable::Full);
                     appending.await
                 }
             };

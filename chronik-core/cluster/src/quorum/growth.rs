@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 /// Where the valid metadata of a data directory is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MetadataPlace {
+pub enum MetadataLocation {
     /// In the log of a single broker, if there is one. `is_copied`: a growth was interrupted.
     Alone { is_copied: bool },
     /// In the Raft state, which began as that of the single broker.
@@ -30,7 +30,7 @@ pub enum MetadataPlace {
     InCluster,
 }
 
-impl MetadataPlace {
+impl MetadataLocation {
     pub fn of(single: Option<&SingleLog>, stored: Stored) -> Self {
         let has_moved = single.is_some_and(|single| single.has_moved);
         let is_copied = single.is_some_and(|single| stored.directory_id == Some(single.directory_id));
@@ -75,7 +75,7 @@ pub struct Growth {
 }
 
 impl Growth {
-    /// Only for a directory that is [`MetadataPlace::Alone`]. `address` is that of this node's Raft plane.
+    /// Only for a directory that is [`MetadataLocation::Alone`]. `address` is that of this node's Raft plane.
     pub fn prepare(single: SingleLog, node: NodeId, address: String, settings: &Settings) -> Result<Self, GrowthError> {
         single.check_owner(node)?;
         let own = Member::new(node, single.directory_id, &*address).ok_or(GrowthError::Address { node, address })?;

@@ -4,10 +4,10 @@ use super::controller_client::{ControllerClient, ControllerError};
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::access::Rights;
 use chronik_core::metadata::controller::{self, Heartbeat, Registration};
-use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle, description};
+use chronik_core::metadata::demotion_reasons::{BrokerDemotionReasons, DemotionReason, description};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::metadata::{Broker, Image};
-use chronik_core::vitals::data_directory::Fault;
+use chronik_core::outlier::data_directory::Fault;
 use chronik_replicas::metadata::MetadataLog;
 use chronik_replicas::metadata::outage::Unwritable;
 use chronik_replicas::partitions::PartitionTable;
@@ -94,7 +94,7 @@ pub struct HeartbeatTask {
     /// True when the broker requests a controlled shutdown.
     pub wants_shutdown: watch::Receiver<bool>,
     /// Why this broker should not lead partitions.
-    pub obstacles: watch::Receiver<BrokerObstacles>,
+    pub demotion_reasons: watch::Receiver<BrokerDemotionReasons>,
     /// Set to true when the controller allows it.
     pub may_stop: watch::Sender<bool>,
 }
@@ -109,7 +109,7 @@ impl HeartbeatTask {
     pub async fn send_heartbeats(&self) -> RegistrationError {
         let mut images = self.metadata.subscribe();
         let mut shutdown_requests = self.wants_shutdown.clone();
-        let mut obstacles = self.obstacles.clone();
+        let mut demotion_reasons = self.demotion_reasons.clone();
         let mut fenced = true;
         loop {
             let unwritable = *lock(&self.controller_client.unwritable);
@@ -126,15 +126,15 @@ impl HeartbeatTask {
                 applied: image.position().next,
                 offline: self.partitions.report_offline(&image),
                 wants_shutdown: *shutdown_requests.borrow_and_update(),
-                obstacles: obstacles.borrow_and_update().clone(),
+                demotion_reasons: demotion_reasons.borrow_and_update().clone(),
                 unreachable: self.unreachable(&image),
             };
             if unwritable == Some(Unwritable::Full) || data_directory == Some(Fault::Full) {
                 let text = || "the disk with the metadata log is full".to_owned();
-                heartbeat.obstacles.entry(Obstacle::NoRoom).or_insert_with(text);
+                heartbeat.demotion_reasons.entry(DemotionReason::NoSpace).or_insert_with(text);
             }
             let no_disk = self.partitions.engines().why_no_disk();
-            add_lack_of_disk(&mut heartbeat.obstacles, no_disk);
+            add_lack_of_disk(&mut heartbeat.demotion_reasons, no_disk);
             // A late heartbeat is dropped: the next one contains newer state.
             match self.controller_client.send(&Request::Heartbeat(heartbeat), self.every.max(REQUEST_TIMEOUT_MIN)).await
             {
@@ -163,7 +163,7 @@ impl HeartbeatTask {
                 biased;
                 () = self.partitions.runtime().sleep(pause) => {}
                 _ = shutdown_requests.changed() => {}
-                _ = obstacles.changed() => {}
+                _ = demotion_reasons.changed() => {}
                 // A change of rights is acknowledged when all brokers have reported that they have applied it.
                 () = rights_changed(&mut images, &rights) => {}
             }
@@ -172,9 +172,9 @@ impl HeartbeatTask {
 }
 
 /// A lack of space has the same effects.
-fn add_lack_of_disk(obstacles: &mut BrokerObstacles, why: Option<String>) {
-    if !obstacles.contains_key(&Obstacle::NoRoom) {
-        obstacles.extend(why.map(|why| (Obstacle::NoDisk, description(why))));
+fn add_lack_of_disk(demotion_reasons: &mut BrokerDemotionReasons, why: Option<String>) {
+    if !demotion_reasons.contains_key(&DemotionReason::NoSpace) {
+        demotion_reasons.extend(why.map(|why| (DemotionReason::NoDisk, description(why))));
     }
 }
 
@@ -204,13 +204,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lack_of_a_disk_is_reported_unless_the_lack_of_room_is() {
-        let reported = |others: &[Obstacle]| {
-            let mut obstacles = others.iter().map(|it| (*it, String::new())).collect();
-            add_lack_of_disk(&mut obstacles, Some("no inodes".into()));
-            Vec::from_iter(obstacles.into_keys())
+    fn the_lack_of_a_disk_is_reported_unless_the_lack_of_space_is() {
+        let reported = |others: &[DemotionReason]| {
+            let mut demotion_reasons = others.iter().map(|it| (*it, String::new())).collect();
+            add_lack_of_disk(&mut demotion_reasons, Some("no inodes".into()));
+            Vec::from_iter(demotion_reasons.into_keys())
         };
-        assert_eq!(reported(&[]), [Obstacle::NoDisk]);
-        assert_eq!(reported(&[Obstacle::NoRoom]), [Obstacle::NoRoom]);
+        assert_eq!(reported(&[]), [DemotionReason::NoDisk]);
+        assert_eq!(reported(&[DemotionReason::NoSpace]), [DemotionReason::NoSpace]);
     }
 }

@@ -5,9 +5,9 @@
 
 use super::controller_client::ControllerClient;
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
+use chronik_core::outlier::Episode;
 use chronik_core::pending::Pending;
-use chronik_core::vitals::Episode;
 use chronik_replicas::metadata::MetadataLog;
 use chronik_replicas::partitions::PartitionTable;
 use chronik_runtime::lock;
@@ -31,7 +31,7 @@ pub async fn run(client: Arc<ControllerClient>, metadata: MetadataLog, table: Ar
         runtime.sleep(LOOK_EVERY).await;
         let mut peers = std::mem::take(&mut *lock(&client.lagging));
         peers.extend(&*lock(&client.lossy));
-        let is_cut = client.obstacles().cut_links.iter().any(|(one, other)| [*one, *other].contains(&own));
+        let is_cut = client.demotion_reasons().cut_links.iter().any(|(one, other)| [*one, *other].contains(&own));
         let is_unanswered = lock(&client.answered_at).is_some_and(|at| at + PAUSE < runtime.monotonic());
         if peers.is_empty() && !is_cut && !is_unanswered && !episode.is_on() {
             continue;
@@ -42,7 +42,7 @@ pub async fn run(client: Arc<ControllerClient>, metadata: MetadataLog, table: Ar
         let results = join_all(peers.iter().take(LINKS_MAX).map(|peer| test(&table, *peer))).await;
         let lossy: BTreeSet<_> = peers.iter().zip(&results).filter(|it| *it.1 == Some(false)).map(|it| *it.0).collect();
         // One link does not show which end has the fault, and neither do peers that have it, too.
-        let cut = &client.obstacles().cut_links;
+        let cut = &client.demotion_reasons().cut_links;
         let are_linked = lossy.iter().any(|one| lossy.range(..one).any(|lower| !cut.contains(&(*lower, *one))));
         let is_own = are_linked && !results.contains(&Some(true));
         for peer in lossy.difference(&lock(&client.lossy)) {
@@ -52,7 +52,7 @@ pub async fn run(client: Arc<ControllerClient>, metadata: MetadataLog, table: Ar
         }
         *lock(&client.lossy) = lossy;
         let fault = is_own.then(|| "large packets are lost between it and the other nodes".to_owned());
-        client.own_obstacles.observe(Obstacle::LargePackets, &mut episode, runtime.monotonic(), fault);
+        client.own_demotion_reasons.observe(DemotionReason::LargePackets, &mut episode, runtime.monotonic(), fault);
         runtime.sleep(PAUSE).await;
     }
 }

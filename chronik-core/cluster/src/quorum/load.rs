@@ -50,8 +50,9 @@ impl Traffic {
     pub fn load(&self, partitions: &PartitionTable, image: &Image) -> Load {
         let engine = image.defaults().storage.default_name();
         // Soft-deleted topics are erased when the space is needed.
-        let kept = partitions.kept.deleted_bytes(engine);
-        let used = |(total, free): (u64, u64)| Device { total, used: total.saturating_sub(free.saturating_add(kept)) };
+        let soft_deleted = partitions.soft_deleted.deleted_bytes(engine);
+        let used =
+            |(total, free): (u64, u64)| Device { total, used: total.saturating_sub(free.saturating_add(soft_deleted)) };
         let engines = partitions.engines();
         let device = engines.sum_of_disks(engine).or_else(|| engines.device(engine)).map(used);
         let replica = |partition: &Arc<Partition>| {

@@ -9,7 +9,7 @@
 //! - [`controller_client`]: sends requests to the controller; [`heartbeat`]: registration and heartbeats;
 //!   [`alter_partition`]: changes of in-sync sets; [`log_ends`]: answers for elections that compare logs.
 //! - [`lost_nodes`]: the nodes to which this one has no session.
-//! - [`obstacles`]: why this broker should not lead partitions. [`large_packets`]: finds one such reason.
+//! - [`demotion_reasons`]: why this broker should not lead partitions. [`large_packets`]: finds one such reason.
 //! - [`release`]: refuses writes and clients while other nodes may lead in place of this one.
 //! - [`load`]: the sizes and the traffic of this broker's replicas. [`balancing`]: collects them, and starts rebalances.
 //! - [`forward`]: forwards clients' requests to the controller.
@@ -20,6 +20,7 @@ pub mod alter_partition;
 pub mod balancing;
 pub mod bootstrap;
 pub mod controller_client;
+pub mod demotion_reasons;
 pub mod disk;
 pub mod forward;
 pub mod growth;
@@ -30,7 +31,6 @@ pub mod log_ends;
 pub mod lost_nodes;
 pub mod network;
 pub mod node;
-pub mod obstacles;
 pub mod opening;
 pub mod producer_ids;
 mod proposal_batch;

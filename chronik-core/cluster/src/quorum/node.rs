@@ -8,7 +8,7 @@
 //! - [`moves`]: drains, topics that get more replicas, and rebalances.
 //! - [`older_copy`]: a data directory that was put back to a snapshot, or cloned.
 //! - [`sole_voter`]: a group with one voter.
-//! - [`vitals`]: compares this node's clock and storage with those of the others.
+//! - [`outlier`]: compares this node's clock and storage with those of the others.
 //!
 //! The node has its own thread, so that serving clients does not delay Raft's heartbeats, and it never blocks: a task
 //! writes to the disk and reports back, and another task calls the listeners ([`super::publisher`]).
@@ -22,11 +22,11 @@ mod messages;
 mod migration;
 mod moves;
 mod older_copy;
+mod outlier;
 mod reply;
 mod sole_voter;
 #[cfg(test)]
 mod tests;
-mod vitals;
 
 pub use self::older_copy::Evidence;
 
@@ -48,7 +48,7 @@ use chronik_core::metadata::controller::{CoordinatorReplicas, FirstUser};
 use chronik_core::metadata::features::Feature;
 use chronik_core::metadata::in_sync_changes::in_sync_changes;
 use chronik_core::metadata::raft::{
-    Committed, Effect, Input, Joining, Kind, Mark, Member, MetadataRaft, OpenError, Persist, Progress, RaftError,
+    Committed, Effect, EntryId, Input, Joining, Kind, Member, MetadataRaft, OpenError, Persist, Progress, RaftError,
     Recovered, Role, Settings, Snapshot,
 };
 use chronik_core::metadata::records::{Facts, NotARecord};
@@ -220,7 +220,7 @@ pub struct Node {
     persisting: Option<Persisting>,
     large: Large,
     /// The result of the last proposal, which Raft reports immediately.
-    proposed: Option<(u64, Result<Mark, RaftError>)>,
+    proposed: Option<(u64, Result<EntryId, RaftError>)>,
     next_number: u64,
     copies: Copies,
     /// When the last message of each node arrived, unless its process has exited since.
@@ -233,7 +233,7 @@ pub struct Node {
     joining: bool,
     is_older_copy: bool,
     starts: Starts,
-    vitals: vitals::Vitals,
+    outlier: outlier::OutlierDetector,
     comparisons: Comparisons,
     awaits_voters: bool,
     first_user: Option<FirstUser>,
@@ -263,7 +263,7 @@ impl Node {
         let is_older_copy =
             parts.recovered.snapshot.is_some() && parts.recovered.node_of(parts.own.directory_id()).is_none();
         let large = Large::new(&parts.settings);
-        let vitals = vitals::Vitals::new(&parts);
+        let outlier = outlier::OutlierDetector::new(&parts);
         let raft = MetadataRaft::open(now, parts.own, parts.settings, seed, parts.recovered, Default::default())?;
         let mut node = Self {
             session: parts.session,
@@ -305,7 +305,7 @@ impl Node {
             joining: parts.joining || is_older_copy,
             is_older_copy,
             starts: parts.starts,
-            vitals,
+            outlier,
             comparisons: Comparisons::default(),
             awaits_voters: parts.awaits_voters,
             first_user: parts.first_user,
@@ -443,7 +443,7 @@ impl Node {
         let mut answers = Vec::new();
         let Some(last) = entries.last().map(|entry| entry.at.index) else { return Ok(()) };
         for Committed { at, kind } in entries {
-            let (index, epoch) = place(at);
+            let (index, epoch) = offset_and_epoch(at);
             let mut content = Bytes::new();
             let applied = match kind {
                 Kind::Data(data) => {
@@ -469,7 +469,7 @@ impl Node {
         }
         if let Some(state) = &self.controller {
             let mut image = image.clone();
-            image.set_obstacles(state.image.obstacles().clone());
+            image.set_demotion_reasons(state.image.demotion_reasons().clone());
             alter_partition::log_moves(&image, in_sync_changes(&self.image, &image, &delta), &self.metrics);
             log_unfenced(&self.image, &image);
         }
@@ -525,9 +525,9 @@ impl Node {
         self.compare_directory();
         self.await_voters();
         self.maintain_members();
-        self.compare_vitals();
+        self.detect_outlier();
         self.hand_over_if_unwritable();
-        self.hand_over_if_hindered();
+        self.hand_over_if_demoted();
         // The node was unregistered and has been started again.
         self.joining |= self.transport.is_removed();
         if self.joining && self.join_at <= now {
@@ -591,7 +591,7 @@ fn log_unfenced(before: &Image, after: &Image) {
 }
 
 /// An entry's index and term, in the types of the image. Raft keeps both far below the maximum.
-pub(super) fn place(at: Mark) -> (Offset, LeaderEpoch) {
+pub(super) fn offset_and_epoch(at: EntryId) -> (Offset, LeaderEpoch) {
     let index = i64::try_from(at.index).unwrap_or(i64::MAX);
     (Offset(index), LeaderEpoch(i32::try_from(at.term).unwrap_or(i32::MAX)))
 }
@@ -620,6 +620,6 @@ pub(super) fn restore(defaults: &ClusterDefaults, snapshot: &Snapshot) -> Result
             .map_err(|source| NodeError::Contradiction { index, source })?;
         next = next + 1;
     }
-    let (at, epoch) = place(snapshot.at);
+    let (at, epoch) = offset_and_epoch(snapshot.at);
     Ok(image.at(Position { next: at + 1, epoch }))
 }

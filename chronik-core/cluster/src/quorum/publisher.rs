@@ -164,7 +164,7 @@ pub fn difference(before: &Image, after: &Image) -> Delta {
             changes.push(Change::TopicDeleted(topic.clone()));
         }
     }
-    let erased = before.kept_topics().filter(|topic| after.existing_or_kept(topic.id).is_none());
+    let erased = before.soft_deleted_topics().filter(|topic| after.existing_or_soft_deleted(topic.id).is_none());
     changes.extend(erased.map(|topic| Change::TopicErased(topic.clone())));
     for (id, topic) in &new {
         let known = old.get(id).map_or(0, |known| known.partitions.len());

@@ -5,7 +5,7 @@
 use super::disk::{Disk, DiskError, Start};
 use super::node::{self, NodeError};
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::raft::{Content, Mark, Member, Members, Recovered, Settings, directory_id};
+use chronik_core::metadata::raft::{Content, EntryId, Member, Members, Recovered, Settings, directory_id};
 use chronik_core::metadata::records::Facts;
 use chronik_core::metadata::survivor::{Survivor, continue_alone};
 use chronik_core::metadata::{ApplyError, ClusterDefaults, Delta, Image};
@@ -34,7 +34,7 @@ pub enum RecoveryError {
 }
 
 /// What a node has of its cluster's metadata.
-pub struct Remains {
+pub struct LocalMetadata {
     /// With all entries of the node's log. It cannot know which of the last ones are committed, and a client may rely on any.
     pub image: Image,
     pub directory_id: [u8; 16],
@@ -43,18 +43,18 @@ pub struct Remains {
     recovered: Recovered,
 }
 
-impl Remains {
+impl LocalMetadata {
     pub fn of(start: Start, defaults: &ClusterDefaults) -> Result<Self, RecoveryError> {
         let Start { recovered, directory_id, .. } = start;
         let snapshot = recovered.snapshot.as_ref().ok_or(RecoveryError::Blank)?;
         let mut image = node::restore(defaults, snapshot)?;
         for entry in recovered.entries.iter().filter(|entry| entry.at.index > snapshot.at.index) {
-            let Mark { index, term } = entry.at;
+            let EntryId { index, term } = entry.at;
             let facts = match &entry.content {
                 Content::Data(data) => Facts::from_bytes(data).map_err(|why| node::not_understood(index, &why))?,
                 Content::Empty | Content::Membership(_) => Facts { term, records: Vec::new() },
             };
-            let applied = image.apply_facts(node::place(entry.at).0, term, &facts, &mut Delta::default());
+            let applied = image.apply_facts(node::offset_and_epoch(entry.at).0, term, &facts, &mut Delta::default());
             applied.map_err(|source| NodeError::Contradiction { index, source })?;
         }
         if image.cluster_id().is_empty() {
@@ -78,8 +78,8 @@ impl Remains {
         let own =
             Member::new(node, survivor.directory_id, &*address).ok_or(RecoveryError::Address { node, address })?;
         let index = image.position().next.0.unsigned_abs() + INDEXES_SKIPPED;
-        let at = Mark { index, term: recovered.hard_state.term + TERMS_SKIPPED };
-        let (offset, epoch) = node::place(at);
+        let at = EntryId { index, term: recovered.hard_state.term + TERMS_SKIPPED };
+        let (offset, epoch) = node::offset_and_epoch(at);
         image.apply_entry(offset, epoch, &continue_alone(&image, &survivor), &mut Delta::default())?;
         let snapshot = node::encode(&image, at.term);
         if snapshot.len() > settings.snapshot_bytes_max {

@@ -1,9 +1,9 @@
-//! Releases the partitions that another node may lead by now ([`chronik_core::vitals::release`]).
+//! Releases the partitions that another node may lead by now ([`chronik_core::outlier::release`]).
 
 use super::controller_client::ControllerClient;
 use super::node::QuorumStatus;
-use chronik_core::metadata::obstacles::Obstacle;
-use chronik_core::vitals::release::{Doubt, Release, TURN_AWAY};
+use chronik_core::metadata::demotion_reasons::DemotionReason;
+use chronik_core::outlier::release::{Doubt, Release, TURN_AWAY};
 use chronik_replicas::metadata::MetadataLog;
 use chronik_replicas::partitions::{Partition, PartitionTable};
 use chronik_runtime::{lock, watch};
@@ -36,7 +36,8 @@ impl ReleaseTask {
             if !std::mem::replace(&mut had_doubt, doubt != Doubt::default()) && !had_doubt {
                 continue;
             }
-            let (image, obstacles, all) = (self.metadata.image(), self.client.obstacles(), self.table.all());
+            let (image, demotion_reasons, all) =
+                (self.metadata.image(), self.client.demotion_reasons(), self.table.all());
             let had_lost = self.table.totals().has_lost_controller.swap(doubt.has_lost_controller, Ordering::AcqRel);
             if had_lost != doubt.has_lost_controller {
                 // It decides which replica consumers should read from.
@@ -44,8 +45,9 @@ impl ReleaseTask {
             }
             let is_doubtful = |partition: &&Arc<Partition>| {
                 let following = partition.with_leader(|leader| Vec::from_iter(leader.replicas().streams()));
-                following
-                    .is_some_and(|it| doubt.concerns(&image, &obstacles, self.metadata.node(), partition.id(), &it))
+                following.is_some_and(|it| {
+                    doubt.concerns(&image, &demotion_reasons, self.metadata.node(), partition.id(), &it)
+                })
             };
             let released = release.update(now, all.iter().filter(is_doubtful).map(|partition| partition.id()));
             all.iter().for_each(|partition| partition.set_released(released.contains(&partition.id())));
@@ -72,7 +74,7 @@ impl ReleaseTask {
         drop(status);
         let is_unanswered =
             lock(&client.answered_at).is_some_and(|at| at + self.session < self.table.runtime().monotonic());
-        let is_reported = client.own_obstacles.has(Obstacle::impairs);
+        let is_reported = client.own_demotion_reasons.has(DemotionReason::impairs);
         Doubt {
             has_lost_controller: is_dispensable && (is_unanswered || lock(&client.unwritable).is_some()),
             is_impaired: is_dispensable && is_reported,

@@ -16,8 +16,8 @@ pub(super) async fn run(remote: &Remote) {
         let (image, now) = (remote.metadata.image(), remote.runtime.monotonic());
         if seen.replace(image.position()) != Some(image.position()) {
             let tiered = image.pointers().map(|(log, _)| log.topic);
-            topics.extend(tiered.filter(|topic| image.existing_or_kept(*topic).is_some()));
-            if topics.extract_if(.., |topic| image.existing_or_kept(*topic).is_none()).count() > 0 {
+            topics.extend(tiered.filter(|topic| image.existing_or_soft_deleted(*topic).is_some()));
+            if topics.extract_if(.., |topic| image.existing_or_soft_deleted(*topic).is_none()).count() > 0 {
                 due = now;
             }
         }

@@ -38,7 +38,7 @@ impl Remote {
             self.runtime.sleep(CHANGE_EVERY).await;
             let number = self.checks.begun.fetch_add(1, Ordering::SeqCst) + 1;
             let outcome = self.check_requests().await;
-            self.health.note(Activity::Check, None, &outcome);
+            self.health.record(Activity::Check, None, &outcome);
             // Then the store is not claimed yet, and nothing was tested.
             if outcome != Err(RemoteError::Outdated) {
                 self.checks.ended.0.send_replace(number);

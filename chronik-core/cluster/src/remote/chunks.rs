@@ -182,7 +182,7 @@ impl<T> Chunks<T> {
     }
 
     /// Counts a task of the reader, unless it has too many, or the task would find no budget for its download.
-    pub fn begin_task(&mut self, reader: ReaderId, purpose: Purpose) -> bool {
+    pub(crate) fn begin_task(&mut self, reader: ReaderId, purpose: Purpose) -> bool {
         let Some(share) = self.readers.get(&reader) else { return false };
         let may_begin = match purpose {
             Purpose::NewChunk => share.tasks < TASKS_MAX && self.fits(reader, share.lacking_bytes),
@@ -193,7 +193,7 @@ impl<T> Chunks<T> {
         may_begin
     }
 
-    pub fn end_task(&mut self, reader: ReaderId) {
+    pub(crate) fn end_task(&mut self, reader: ReaderId) {
         if let Some(share) = self.readers.get_mut(&reader) {
             share.tasks -= 1;
         }
@@ -240,7 +240,7 @@ impl<T> Chunks<T> {
     }
 
     /// Drops the chunk that is least likely to be read, for a download of this size. Returns whether one could be dropped.
-    pub fn drop_one(&mut self, wanted_bytes: usize, now: Monotonic) -> bool {
+    pub(crate) fn drop_one(&mut self, wanted_bytes: usize, now: Monotonic) -> bool {
         let loaded = || self.slots.iter().filter(|(_, slot)| slot.content.initialized());
         let held_bytes: usize = loaded().filter(|(_, slot)| slot.holder.is_some()).map(|(_, slot)| slot.bytes).sum();
         let is_crowded_out = held_bytes + wanted_bytes > self.memory_bytes;

@@ -21,7 +21,7 @@ const BATCH_MAX: usize = 256;
 /// How long a batch waits for the controller, and then each commit for this node's metadata.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a commit waits for its answer while those before it make progress.
-const TURN_TIMEOUT: Duration = Duration::from_secs(60);
+const QUEUE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Whether the commit holds, or why that is not known.
 type Outcome = Result<bool, String>;
@@ -67,7 +67,7 @@ impl Commits {
 impl Remote {
     /// Changes the pointer of a partition that this broker leads. Returns when this broker has applied the change.
     pub async fn commit(&self, commit: Commit) -> Result<(), RemoteError> {
-        let Ok(Ok(holds)) = self.runtime.timeout(TURN_TIMEOUT, self.commits.add(commit)).await else {
+        let Ok(Ok(holds)) = self.runtime.timeout(QUEUE_TIMEOUT, self.commits.add(commit)).await else {
             return Err(RemoteError::Metadata("the controller has not answered in time".into()));
         };
         if !holds.map_err(RemoteError::Metadata)? {

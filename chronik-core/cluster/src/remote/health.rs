@@ -13,8 +13,7 @@ use chronik_core::remote::replace::Deletion;
 use chronik_core::time::Monotonic;
 use chronik_runtime::metrics::RemoteSample;
 use chronik_runtime::{Runtime, lock};
-use chronik_wire::operations::reports::{self, RemoteNode};
-use chronik_wire::operations::reports::{RemoteFailure, RemotePartition};
+use chronik_wire::operations::reports::{self, RemoteFailure, RemoteNode, RemotePartition};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -117,12 +116,12 @@ impl Health {
     }
 
     /// Records the outcome of an activity. `of` is its partition with the name of the topic.
-    pub fn note<T>(&self, activity: Activity, of: Option<(LogId, &str)>, outcome: &Result<T, RemoteError>) {
-        self.note_with(activity, of, outcome, None);
+    pub fn record<T>(&self, activity: Activity, of: Option<(LogId, &str)>, outcome: &Result<T, RemoteError>) {
+        self.record_with(activity, of, outcome, None);
     }
 
-    /// Like [`Health::note`], with the deletion of records that would end the failure.
-    pub fn note_with<T>(
+    /// Like [`Health::record`], with the deletion of records that would end the failure.
+    pub(crate) fn record_with<T>(
         &self,
         activity: Activity,
         of: Option<(LogId, &str)>,
@@ -188,7 +187,7 @@ impl Health {
     }
 
     /// Adds the offset to the failed read that was just recorded, if that has met a loss.
-    pub fn note_read_at(&self, log: LogId, offset: Offset) {
+    pub(crate) fn record_read_at(&self, log: LogId, offset: Offset) {
         if let Some(failure) = lock(&self.known).failures.get_mut(&(Activity::Read, Some(log))) {
             failure.read_at = failure.lost.as_ref().map(|_| offset);
         }
@@ -203,7 +202,7 @@ impl Health {
     }
 
     /// Records up to which offset a partition is uploaded, and up to which it should be.
-    pub fn note_due(&self, log: LogId, uploaded: Offset, due: Option<Offset>) {
+    pub(crate) fn record_due(&self, log: LogId, uploaded: Offset, due: Option<Offset>) {
         let mut known = lock(&self.known);
         let earlier = known.due.remove(&log).filter(|(end, _)| *end > uploaded);
         known.due.extend(due.map(|end| (log, earlier.unwrap_or((end, self.runtime.monotonic())))));

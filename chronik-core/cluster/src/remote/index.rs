@@ -2,7 +2,7 @@
 //! loaded by one task at a time, and the others wait for it.
 
 use super::RemoteError;
-use super::objects::{Objects, Place};
+use super::objects::{FilePosition, Objects};
 use bytes::Bytes;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::remote::Head;
@@ -58,9 +58,9 @@ pub(super) struct Index {
 }
 
 /// The right to load an object.
-struct Turn<'a>(&'a Index, (LogId, Name));
+struct LoadPermit<'a>(&'a Index, (LogId, Name));
 
-impl Drop for Turn<'_> {
+impl Drop for LoadPermit<'_> {
     fn drop(&mut self) {
         lock(&self.0.loading).remove(&self.1);
         self.0.load_has_ended.notify_waiters();
@@ -80,7 +80,7 @@ impl Index {
         key: (LogId, Name),
         load: impl Future<Output = Result<Arc<T>, RemoteError>>,
     ) -> Result<Arc<T>, RemoteError> {
-        let _turn = loop {
+        let _permit = loop {
             let ended = self.load_has_ended.notified();
             {
                 // A load fills the cache before it ends, and cannot end while this is locked.
@@ -89,7 +89,7 @@ impl Index {
                     return Ok(known);
                 }
                 if loading.insert(key) {
-                    break Turn(self, key);
+                    break LoadPermit(self, key);
                 }
             }
             ended.await;
@@ -98,7 +98,7 @@ impl Index {
     }
 
     /// The manifest, if that needs no request.
-    pub fn known_manifest(&self, log: LogId, head: &Head) -> Option<Arc<Manifest>> {
+    pub(crate) fn known_manifest(&self, log: LogId, head: &Head) -> Option<Arc<Manifest>> {
         lock(&self.manifests).get((log, head.manifest()?))
     }
 
@@ -110,7 +110,7 @@ impl Index {
     }
 
     /// The manifest that the next one and deletions are based on.
-    pub async fn committed_manifest(&self, log: LogId, head: &Head) -> Result<Arc<Manifest>, RemoteError> {
+    pub(crate) async fn committed_manifest(&self, log: LogId, head: &Head) -> Result<Arc<Manifest>, RemoteError> {
         let manifest = self.manifest(log, head).await?;
         match head.manifest().filter(|name| name.stamp != manifest.stamp) {
             Some(name) => self.objects.manifest(log, name).await.map(Arc::new),
@@ -118,7 +118,7 @@ impl Index {
         }
     }
 
-    pub fn add_manifest(&self, log: LogId, name: Name, manifest: Manifest) -> Arc<Manifest> {
+    pub(crate) fn add_manifest(&self, log: LogId, name: Name, manifest: Manifest) -> Arc<Manifest> {
         let Manifest { pages, objects, epochs, .. } = &manifest;
         let bytes = size_of_val(&pages[..]) + size_of_val(&objects[..]) + size_of_val(epochs.starts());
         lock(&self.manifests).add((log, name), bytes, manifest)
@@ -145,14 +145,14 @@ impl Index {
 
     /// The first chunks that begin in `offsets`, up to these bytes and this count, and up to a footer that cannot be read. The
     /// footers are loaded at the same time.
-    pub async fn first_chunks(
+    pub(crate) async fn first_chunks(
         &self,
         log: LogId,
         head: &Head,
         offsets: Range<Offset>,
         bytes_max: u64,
         count_max: usize,
-    ) -> Result<Vec<Place>, RemoteError> {
+    ) -> Result<Vec<FilePosition>, RemoteError> {
         let manifest = self.manifest(log, head).await?;
         let (mut objects, mut bytes, mut from) = (Vec::new(), 0, offsets.start);
         while from < offsets.end && bytes < bytes_max && objects.len() < count_max {
@@ -167,21 +167,21 @@ impl Index {
             objects.push(object);
         }
         let footers = join_all(objects.iter().map(|object| self.footer(log, object))).await;
-        let (mut places, mut bytes) = (Vec::new(), 0);
+        let (mut positions, mut bytes) = (Vec::new(), 0);
         for (object, footer) in objects.iter().zip(footers) {
             let footer = match footer {
-                Err(_) if !places.is_empty() => break,
+                Err(_) if !positions.is_empty() => break,
                 footer => footer?,
             };
             for &chunk in footer.chunks.iter().filter(|chunk| offsets.contains(&chunk.base)) {
                 bytes += chunk.bytes;
-                if bytes > bytes_max || places.len() == count_max {
-                    return Ok(places);
+                if bytes > bytes_max || positions.len() == count_max {
+                    return Ok(positions);
                 }
-                places.push(Place { log, object: object.name(Kind::Records), footer: footer.clone(), chunk });
+                positions.push(FilePosition { log, object: object.name(Kind::Records), footer: footer.clone(), chunk });
             }
         }
-        Ok(places)
+        Ok(positions)
     }
 
     /// The offsets of the object with this record. `None` if its manifest or page was not read.
@@ -201,7 +201,7 @@ impl Index {
         head: &Head,
         mut from: Offset,
         time: Option<Timestamp>,
-    ) -> Result<Option<Place>, RemoteError> {
+    ) -> Result<Option<FilePosition>, RemoteError> {
         let manifest = self.manifest(log, head).await?;
         // The owner of the store has deleted these records.
         let is_deleted = manifest.stamp != head.stamp && from < manifest.start && time.is_none();
@@ -223,7 +223,7 @@ impl Index {
                 Ok(object) => {
                     let footer = self.footer(log, &object).await?;
                     if let Some(&chunk) = footer.chunks.iter().find(|it| it.end > from && is_recent(it.max_timestamp)) {
-                        return Ok(Some(Place { log, object: object.name(Kind::Records), footer, chunk }));
+                        return Ok(Some(FilePosition { log, object: object.name(Kind::Records), footer, chunk }));
                     }
                     object.end
                 }

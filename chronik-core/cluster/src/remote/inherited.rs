@@ -5,8 +5,7 @@
 
 use super::RemoteError;
 use super::leader::Leading;
-use chronik_core::metadata::remote::Pointer;
-use chronik_core::metadata::remote::Stamp;
+use chronik_core::metadata::remote::{Pointer, Stamp};
 use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
 use chronik_core::remote::owner::generation_of;
 use chronik_core::remote::replace::extend_as_lost;

@@ -1,13 +1,12 @@
 //! Reads the objects of a cluster without its nodes, for a check or a restore. Nothing is changed.
 
 use super::RemoteError;
-use super::objects::{Objects, Place};
+use super::objects::{FilePosition, Objects};
 use bytes::Bytes;
 use chronik_core::batch::{self, Batch};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::remote::Stamp;
-use chronik_core::metadata::remote::{Head, Pointer};
+use chronik_core::metadata::remote::{Head, Pointer, Stamp};
 use chronik_core::remote::keys::{self, Kind, Name};
 use chronik_core::remote::manifest::{Entry, Manifest};
 use chronik_core::remote::owner::generation_of;
@@ -149,7 +148,7 @@ impl Objects {
         let (object, footer) = (entry.name(Kind::Records), Arc::new(self.footer(log, entry).await?));
         let (damaged, mut end) = (|why| self.damaged(&object.key(log), why), entry.base);
         for &chunk in &footer.chunks {
-            let batches = self.chunk(Place { log, object, footer: footer.clone(), chunk }).await?;
+            let batches = self.chunk(FilePosition { log, object, footer: footer.clone(), chunk }).await?;
             let all = ReadRange { from: chunk.base, upto: chunk.end, max_bytes: usize::MAX, min_one: true };
             for batch in batch::batches(&batches.read(all).0.bytes) {
                 let batch = batch.ok().filter(Batch::is_intact).ok_or_else(|| damaged(Damage::Checksum))?;

@@ -7,9 +7,7 @@ use super::health::Activity;
 use super::{PAUSE, Remote, RemoteError};
 use bytes::Bytes;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
-use chronik_core::metadata::remote::Commit;
-use chronik_core::metadata::remote::Stamp;
-use chronik_core::metadata::remote::{Head, Pointer};
+use chronik_core::metadata::remote::{Commit, Head, Pointer, Stamp};
 use chronik_core::partition::retention::Retention;
 use chronik_core::remote::manifest::{Manifest, from_offset};
 use chronik_core::remote::owner::NotOwner;
@@ -51,13 +49,18 @@ impl Leading {
 
     pub async fn run(self) {
         // Each has its own loop, so that retention frees the disk while uploads hang.
-        futures_util::future::join4(self.run_uploads(), self.run_retention(), self.run_sweeps(), self.run_cover())
-            .await;
+        futures_util::future::join4(
+            self.run_uploads(),
+            self.run_retention(),
+            self.run_sweeps(),
+            self.run_redundancy_checks(),
+        )
+        .await;
     }
 
-    pub fn note<T>(&self, activity: Activity, outcome: &Result<T, RemoteError>) {
+    pub fn record<T>(&self, activity: Activity, outcome: &Result<T, RemoteError>) {
         if let Some(topic) = self.remote.metadata.image().topic_by_id(self.log.topic) {
-            self.remote.health.note(activity, Some((self.log, &topic.name)), outcome);
+            self.remote.health.record(activity, Some((self.log, &topic.name)), outcome);
         }
     }
 
@@ -66,7 +69,7 @@ impl Leading {
     }
 
     /// Fails unless the replica still leads. Then nothing was truncated from its log in this epoch.
-    pub fn check_leads(&self, partition: &Partition) -> Result<(), RemoteError> {
+    pub(crate) fn check_leads(&self, partition: &Partition) -> Result<(), RemoteError> {
         let leads = partition.with_leader(|leader| leader.epoch() == self.epoch && !leader.has_failed());
         if leads == Some(true) { Ok(()) } else { Err(RemoteError::Outdated) }
     }
@@ -86,7 +89,7 @@ impl Leading {
             // Most partitions have nothing to upload most of the time, and need not hold the memory of a step.
             let outcome = Box::pin(self.step(&mut inherited, &mut search)).await;
             self.has_met_loss.fetch_or(outcome.as_ref().is_err_and(RemoteError::is_loss), Ordering::Relaxed);
-            self.note(Activity::Upload, &outcome);
+            self.record(Activity::Upload, &outcome);
             if outcome != Ok(true) {
                 self.remote.runtime.sleep(if outcome.is_ok() { PAUSE } else { backoff.pause() }).await;
             }
@@ -143,7 +146,7 @@ impl Leading {
         let (local, stable) = (only_local(&partition, &pointer).await, partition.stored_status().last_stable_offset);
         let due =
             if tiering.uploads { plan::due(&local, stable, &tiering.lag, self.remote.runtime.wall()) } else { &[] };
-        self.remote.health.note_due(self.log, pointer.floor(), due.last().map(|last| last.end));
+        self.remote.health.record_due(self.log, pointer.floor(), due.last().map(|last| last.end));
         if due.is_empty() && pointer.start == pointer.head.start {
             return searched;
         }
@@ -193,7 +196,7 @@ impl Leading {
     }
 
     /// Like [`Leading::manifest`], as the basis of the next one.
-    pub async fn committed_manifest(&self, pointer: &Pointer) -> Result<Manifest, RemoteError> {
+    pub(crate) async fn committed_manifest(&self, pointer: &Pointer) -> Result<Manifest, RemoteError> {
         if !pointer.has_records() {
             return self.manifest(pointer).await;
         }
@@ -227,7 +230,7 @@ impl Leading {
             }
             if expiry.at <= runtime.monotonic() {
                 let outcome = Box::pin(self.retain(&rules, &pointer)).await;
-                self.note(Activity::Retention, &outcome);
+                self.record(Activity::Retention, &outcome);
                 let pause = if outcome.is_ok() { *retention_every } else { RETRY_PAUSE_MAX.min(*retention_every) };
                 expiry.at = runtime.monotonic() + pause;
             }
@@ -245,7 +248,7 @@ impl Leading {
                 *below = self.expired_below(pointer, &local, status.high_watermark, &limits).await?;
             }
         }
-        let start = rules.hide_or_delete((&partition, &self.remote.partitions.kept), &status, expired);
+        let start = rules.hide_or_delete((&partition, &self.remote.partitions.soft_deleted), &status, expired);
         if start > status.log_start {
             self.commit(start, None).await?;
             maintenance::log_removal(&partition, start);

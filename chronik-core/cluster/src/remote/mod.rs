@@ -16,7 +16,6 @@ mod cache_clearing;
 mod check;
 mod chunks;
 mod commits;
-mod cover;
 mod earlier;
 mod health;
 mod index;
@@ -28,6 +27,7 @@ pub mod objects;
 mod owner;
 mod pace;
 pub mod reads;
+mod redundancy;
 mod replace;
 mod schemas;
 mod state;
@@ -166,7 +166,7 @@ impl Remote {
             reads: Reads::new(index.clone(), health.clone(), half),
             commits: Commits::default(),
             sweeps: Semaphore::new(sweep::SWEEPS_MAX),
-            read_backs: Semaphore::new(cover::READ_BACKS_MAX),
+            read_backs: Semaphore::new(redundancy::READ_BACKS_MAX),
             read_back_count: Count::default(),
             checks: check::Checks::default(),
             owner: Owner::default(),

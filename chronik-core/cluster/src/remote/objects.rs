@@ -26,7 +26,7 @@ const TRANSFER_MAX: Duration = Duration::from_secs(6 * 3_600);
 /// One kind of requests.
 struct Operation {
     verb: &'static str,
-    turns: Semaphore,
+    permits: Semaphore,
     pace: Pace,
     /// How long the last request that failed has taken, up to the time limit.
     waited: Mutex<Duration>,
@@ -59,7 +59,7 @@ impl Objects {
     ) -> Self {
         let [write, read, delete, list] = ["write", "read", "delete", "list"].map(|verb| {
             let (pace, waited, requests, errors, bytes) = Default::default();
-            Operation { verb, turns: Semaphore::new(REQUESTS_MAX), pace, waited, requests, errors, bytes }
+            Operation { verb, permits: Semaphore::new(REQUESTS_MAX), pace, waited, requests, errors, bytes }
         });
         let (prefix, timeout) = (format!("{cluster_id}/"), config.request_timeout_ms.duration());
         Self { store, prefix, timeout, is_patient: false, runtime, write, read, delete, list, earlier: None }
@@ -111,7 +111,7 @@ impl Objects {
         key: &str,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, RemoteError> {
-        let _turn = operation.turns.acquire().await;
+        let _permit = operation.permits.acquire().await;
         let failed = |why| RemoteError::Store { verb: operation.verb, key: key.to_owned(), why };
         // The wait has a limit, since callers have checked a moment ago that they may change the store.
         let Ok(round) = self.runtime.timeout(self.timeout, operation.pace.begin(&self.runtime)).await else {
@@ -282,7 +282,10 @@ impl Objects {
         if footer.matches(object) { Ok(footer) } else { Err(self.damaged(&key, Damage::Mismatch)) }
     }
 
-    pub async fn chunk(&self, Place { log, object, footer, chunk }: Place) -> Result<Batches, RemoteError> {
+    pub async fn chunk(
+        &self,
+        FilePosition { log, object, footer, chunk }: FilePosition,
+    ) -> Result<Batches, RemoteError> {
         let (key, range) = (self.full(&object.key(log)), chunk.position..chunk.position + chunk.bytes);
         let bytes = self.request_once(&self.read, &key, self.store()?.get_chunk(&key, range, chunk.crc)).await?;
         self.read.bytes.add(bytes.len() as u64);
@@ -302,7 +305,7 @@ impl Objects {
 
 /// Where a chunk is stored.
 #[derive(Clone, Debug)]
-pub struct Place {
+pub struct FilePosition {
     pub log: LogId,
     pub object: Name,
     pub footer: Arc<Footer>,

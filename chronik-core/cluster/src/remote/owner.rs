@@ -7,8 +7,7 @@ use super::health::Activity;
 use super::objects::Objects;
 use super::{CHANGES_EVERY, PAUSE, Remote, RemoteError};
 use chronik_core::ids::{LogId, NodeId, Offset};
-use chronik_core::metadata::ownership::Claim;
-use chronik_core::metadata::ownership::{self, Ownership};
+use chronik_core::metadata::ownership::{self, Claim, Ownership};
 use chronik_core::metadata::schema_ids::record_rollback;
 use chronik_core::partition::retention::Retention;
 use chronik_core::remote::owner::{NotOwner, Verdict, judge, node_key};
@@ -185,7 +184,7 @@ impl Remote {
         loop {
             let mut before = duties();
             let outcome = Box::pin(self.attend(&mut claiming)).await;
-            self.health.note(Activity::Owner, None, &outcome);
+            self.health.record(Activity::Owner, None, &outcome);
             let pause = match outcome {
                 Ok(()) => every,
                 Err(RemoteError::Outdated) => PAUSE,
@@ -244,7 +243,9 @@ impl Remote {
     /// Recognises the store of a cluster that has written no claim yet, as with an earlier release.
     async fn check_has_manifests(&self) -> Result<(), RemoteError> {
         let image = self.metadata.image();
-        let live = image.pointers().filter(|(log, it)| it.has_records() && image.existing_or_kept(log.topic).is_some());
+        let live = image
+            .pointers()
+            .filter(|(log, it)| it.has_records() && image.existing_or_soft_deleted(log.topic).is_some());
         let heads: Vec<_> = live.take(SAMPLES_MAX).map(|(log, pointer)| (log, pointer.head)).collect();
         for (log, head) in &heads {
             match self.index.manifest(*log, head).await {

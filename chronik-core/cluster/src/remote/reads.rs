@@ -12,7 +12,7 @@ pub use super::chunks::ReaderId;
 use super::chunks::{Chunks, Content, Key, Purpose};
 use super::health::{Activity, Health};
 use super::index::Index;
-use super::objects::{Place, REQUESTS_MAX};
+use super::objects::{FilePosition, REQUESTS_MAX};
 use super::{PAUSE, RemoteError};
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::remote::Head;
@@ -39,7 +39,7 @@ pub const SEARCHES_MAX: usize = REQUESTS_MAX;
 /// The most chunks that are downloaded ahead in a partition. More small ones would only wait for their requests.
 const AHEAD_MAX: usize = REQUESTS_MAX;
 /// How often a download that waits for memory looks for a chunk to drop.
-const ROOM_EVERY: Duration = Duration::from_millis(20);
+const MEMORY_CHECK_EVERY: Duration = Duration::from_millis(20);
 /// The most tasks that look for chunks or download them. Further readers get no records, and fetch again.
 const TASKS_MAX: usize = 1_024;
 
@@ -213,9 +213,9 @@ impl Reads {
                 {
                     deletion = Deletion::of(&lost, partition.status().log_start, partition.log_state().start);
                 }
-                reads.health.note_with(Activity::Read, Some((log, partition.topic())), &outcome, deletion);
+                reads.health.record_with(Activity::Read, Some((log, partition.topic())), &outcome, deletion);
                 if outcome.is_err() {
-                    reads.health.note_read_at(log, from);
+                    reads.health.record_read_at(log, from);
                 }
             }
             if let Err(why) = outcome {
@@ -262,10 +262,10 @@ impl Reads {
         // A task of its own, since others may wait for its permit or its chunk: a connection does not always run its
         // requests.
         self.runtime.spawn(async move {
-            let _turn = tokio::select! {
+            let _permit = tokio::select! {
                 biased;
                 () = sender.closed() => return,
-                turn = reads.searches.acquire() => turn,
+                permit = reads.searches.acquire() => permit,
             };
             let found = reads.find(None, log, &head, from, time).await;
             let _caller_may_have_left = sender.send(found.map(|found| found.map(look)));
@@ -282,10 +282,10 @@ impl Reads {
         from: Offset,
         time: Option<Timestamp>,
     ) -> Result<Option<Arc<Batches>>, RemoteError> {
-        let Some(place) = self.index.find(log, head, from, time).await? else { return Ok(None) };
-        let key = (log, head.generation, place.chunk.end);
-        let Some((content, _)) = self.admit(reader, key, &place) else { return Ok(None) };
-        self.download(key, content, place).await.map(Some)
+        let Some(position) = self.index.find(log, head, from, time).await? else { return Ok(None) };
+        let key = (log, head.generation, position.chunk.end);
+        let Some((content, _)) = self.admit(reader, key, &position) else { return Ok(None) };
+        self.download(key, content, position).await.map(Some)
     }
 
     /// Starts the downloads of the first chunks in `offsets` that have these bytes together.
@@ -297,39 +297,44 @@ impl Reads {
         offsets: Range<Offset>,
         bytes: usize,
     ) -> Result<(), RemoteError> {
-        for place in self.index.first_chunks(log, head, offsets, bytes as u64, AHEAD_MAX).await? {
-            let key = (log, head.generation, place.chunk.end);
-            let Some((content, is_new)) = self.admit(Some(reader), key, &place) else { break };
+        for position in self.index.first_chunks(log, head, offsets, bytes as u64, AHEAD_MAX).await? {
+            let key = (log, head.generation, position.chunk.end);
+            let Some((content, is_new)) = self.admit(Some(reader), key, &position) else { break };
             if is_new {
                 let reads = self.clone();
-                self.runtime.spawn(async move { drop(reads.download(key, content, place).await) });
+                self.runtime.spawn(async move { drop(reads.download(key, content, position).await) });
             }
         }
         Ok(())
     }
 
-    fn admit(&self, reader: Option<ReaderId>, key: Key, place: &Place) -> Option<(Content<Loaded>, bool)> {
-        lock(&self.chunks).admit(reader, key, place.chunk.base, memory_of(place))
+    fn admit(&self, reader: Option<ReaderId>, key: Key, position: &FilePosition) -> Option<(Content<Loaded>, bool)> {
+        lock(&self.chunks).admit(reader, key, position.chunk.base, memory_of(position))
     }
 
-    async fn download(&self, key: Key, content: Content<Loaded>, place: Place) -> Result<Arc<Batches>, RemoteError> {
+    async fn download(
+        &self,
+        key: Key,
+        content: Content<Loaded>,
+        position: FilePosition,
+    ) -> Result<Arc<Batches>, RemoteError> {
         let download = || async {
-            let memory = self.room(memory_of(&place)).await;
-            let batches = Arc::new(self.index.objects.chunk(place).await?);
+            let memory = self.take_memory(memory_of(&position)).await;
+            let batches = Arc::new(self.index.objects.chunk(position).await?);
             lock(&self.chunks).loaded(key, self.runtime.monotonic());
             Ok(Loaded { batches, _memory: memory })
         };
         content.get_or_try_init(download).await.map(|loaded| loaded.batches.clone())
     }
 
-    async fn room(&self, bytes: usize) -> Option<MemoryPermit> {
+    async fn take_memory(&self, bytes: usize) -> Option<MemoryPermit> {
         let mut taken = pin!(self.memory.take(bytes));
         loop {
             if let Some(permit) = taken.as_mut().now_or_never() {
                 return permit;
             }
             let has_dropped = lock(&self.chunks).drop_one(bytes, self.runtime.monotonic());
-            if !has_dropped && let Ok(permit) = self.runtime.timeout(ROOM_EVERY, &mut taken).await {
+            if !has_dropped && let Ok(permit) = self.runtime.timeout(MEMORY_CHECK_EVERY, &mut taken).await {
                 return permit;
             }
         }
@@ -344,8 +349,8 @@ impl Reads {
 }
 
 /// What a chunk takes from the budget.
-fn memory_of(place: &Place) -> usize {
-    (place.chunk.bytes as usize).next_multiple_of(BUDGET_UNIT_BYTES)
+fn memory_of(position: &FilePosition) -> usize {
+    (position.chunk.bytes as usize).next_multiple_of(BUDGET_UNIT_BYTES)
 }
 
 /// From this offset on, readers get their records from the local log.

@@ -3,8 +3,7 @@
 use super::RemoteError;
 use super::leader::Leading;
 use chronik_core::ids::Offset;
-use chronik_core::metadata::remote::Pointer;
-use chronik_core::metadata::remote::Stamp;
+use chronik_core::metadata::remote::{Pointer, Stamp};
 use chronik_core::remote::manifest::{Entry, Manifest, from_offset};
 use chronik_core::remote::replace::{Facts, Search, Step, replace};
 use chronik_core::remote::seal;
@@ -42,7 +41,7 @@ impl Leading {
                 }
                 outcome => outcome?,
             }
-            search.note_replaced(&offsets, runtime.monotonic());
+            search.record_replaced(&offsets, runtime.monotonic());
             tracing::warn!(
                 topic = partition.topic(),
                 partition = partition.index(),
@@ -71,7 +70,7 @@ impl Leading {
                 return Ok(None);
             }
             self.remote.check_owns().await?;
-            let outcome = self.remote.read_back_in_turn(self.log, &pointer.head, &mut unread).await;
+            let outcome = self.remote.read_back_with_permit(self.log, &pointer.head, &mut unread).await;
             search.read_below = unread.start;
             let Err(RemoteError::Lost { offsets, why }) = outcome else {
                 outcome?;
@@ -95,9 +94,9 @@ impl Leading {
     ) -> Result<(), RemoteError> {
         // Each attempt has its own keys.
         let stamp = || Stamp { epoch: self.epoch, version, nonce: self.remote.runtime.seed() };
-        let mut cover = partition.trims().cover.lock().await;
-        cover.end = cover.end.min(offsets.start);
-        drop(cover);
+        let mut redundancy = partition.trims().redundancy.lock().await;
+        redundancy.end = redundancy.end.min(offsets.start);
+        drop(redundancy);
         self.may_have_orphans.store(true, Ordering::Relaxed);
         let segments = partition.log().segmented().map(|log| log.segments()).unwrap_or_default();
         let mut ends: Vec<_> = segments.iter().map(|segment| segment.end).filter(|end| *end < offsets.end).collect();

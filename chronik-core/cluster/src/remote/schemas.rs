@@ -38,7 +38,11 @@ pub(super) struct SchemaUploads {
 
 impl SchemaUploads {
     /// Uploads the schemas if this node leads their log, and the store may lack some. `None` if it is too early for that.
-    pub async fn save_if_due(&mut self, remote: &Remote, retry_pause: Duration) -> Option<Result<(), RemoteError>> {
+    pub(crate) async fn save_if_due(
+        &mut self,
+        remote: &Remote,
+        retry_pause: Duration,
+    ) -> Option<Result<(), RemoteError>> {
         let began = remote.runtime.monotonic();
         if began < self.not_before {
             return None;
@@ -119,11 +123,11 @@ async fn read(remote: &Remote, partition: &Partition, start: Offset, end: Offset
             return Err(RemoteError::Outdated);
         }
         from = chunk.next_offset;
-        let note = move || {
-            batches(&chunk.bytes).try_for_each(|batch| live.note(&batch.map_err(|why| why.to_string())?))?;
+        let add_batches = move || {
+            batches(&chunk.bytes).try_for_each(|batch| live.add_batch(&batch.map_err(|why| why.to_string())?))?;
             Ok(live)
         };
-        live = remote.runtime.blocking(note).await.map_err(unreadable)?;
+        live = remote.runtime.blocking(add_batches).await.map_err(unreadable)?;
     }
     Ok(live)
 }

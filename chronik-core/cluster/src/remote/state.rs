@@ -33,7 +33,7 @@ type Saved = BTreeMap<String, (Bytes, bool)>;
 fn removals(image: &Image) -> Vec<(LogId, Option<Offset>)> {
     let removals = image.pointers().filter_map(|(log, pointer)| {
         let Some(topic) = image.topic_by_id(log.topic) else { return Some((log, None)) };
-        let hidden = topic.undo.marks_of(log.partition).hidden.map(|hidden| hidden.below);
+        let hidden = topic.undo.state_of(log.partition).hidden.map(|hidden| hidden.below);
         Some((log, Some(hidden.max((!pointer.has_records()).then_some(pointer.start))?)))
     });
     removals.collect()
@@ -60,7 +60,7 @@ pub(super) async fn save(remote: &Remote, groups: &Groups, share_states: Option<
         if !remote.metadata.image().ownership().is_read_only
             && let Some(outcome) = schemas.save_if_due(remote, RETRY_PAUSE).await
         {
-            remote.health.note(Activity::Schemas, None, &outcome);
+            remote.health.record(Activity::Schemas, None, &outcome);
         }
         // A restore finds the objects of a new partition, and the schemas, only through the metadata.
         let (is_controller, image) = (remote.is_controller(), remote.metadata.image());
@@ -97,7 +97,7 @@ pub(super) async fn save(remote: &Remote, groups: &Groups, share_states: Option<
             outcome = keep(remote, keep_every).await;
             next_kept = remote.runtime.monotonic() + if outcome.is_ok() { keep_every } else { Duration::ZERO };
         }
-        remote.health.note(Activity::State, None, &outcome);
+        remote.health.record(Activity::State, None, &outcome);
         let pause = match outcome {
             Ok(()) => interval,
             Err(RemoteError::Outdated) => PAUSE,
@@ -191,7 +191,7 @@ pub(super) async fn purge(remote: &Remote) {
                 Err(why) => outcome = Err(why),
             }
         }
-        remote.health.note(Activity::Delete, None, &outcome);
+        remote.health.record(Activity::Delete, None, &outcome);
         if outcome.is_err() {
             remote.runtime.sleep(RETRY_PAUSE).await;
         }

@@ -37,10 +37,10 @@ impl Leading {
             let is_full = has_orphans || is_cleared || round % FULL_EVERY == 0;
             runtime.sleep(delay).await;
             if is_full || swept != Some(head) {
-                let _turn = self.remote.sweeps.acquire().await;
+                let _permit = self.remote.sweeps.acquire().await;
                 let outcome = Box::pin(self.sweep(head, is_full)).await;
                 self.has_met_loss.fetch_or(outcome.as_ref().is_err_and(RemoteError::is_loss), Ordering::Relaxed);
-                self.note(Activity::Delete, &outcome);
+                self.record(Activity::Delete, &outcome);
                 swept = outcome.ok().map(|()| head);
             }
         }

@@ -40,7 +40,7 @@ impl Remote {
                 None => from_offset(&manifest.objects, offset).first().copied(),
             };
             end = object.map_or(end, |object| object.end);
-            end = self.index.find(log, head, offset, None).await?.map_or(end, |place| place.chunk.end);
+            end = self.index.find(log, head, offset, None).await?.map_or(end, |position| position.chunk.end);
             Ok::<_, RemoteError>(())
         };
         match narrowed.await {

@@ -9,8 +9,7 @@ use super::{PAUSE, RemoteError};
 use bytes::{Buf, Bytes, BytesMut};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::Offset;
-use chronik_core::metadata::remote::Pointer;
-use chronik_core::metadata::remote::Stamp;
+use chronik_core::metadata::remote::{Pointer, Stamp};
 use chronik_core::remote::keys::{Kind, Name};
 use chronik_core::remote::manifest::{Entry, Manifest};
 use chronik_core::remote::object::{Builder, producers_at};
@@ -80,7 +79,7 @@ impl Uploads {
         buffer
     }
 
-    pub fn release_idle(&self, now: Monotonic) {
+    pub(crate) fn release_idle(&self, now: Monotonic) {
         lock(&self.buffers).retain(|(used_at, _)| now < *used_at + IDLE_MAX);
     }
 
@@ -133,7 +132,7 @@ impl Leading {
             match commit.await {
                 // Another attempt would write the same records again.
                 unknown @ Err(RemoteError::Metadata(_) | RemoteError::Store { .. }) => {
-                    self.note(Activity::Upload, &unknown)
+                    self.record(Activity::Upload, &unknown)
                 }
                 outcome => return outcome,
             }
@@ -223,7 +222,7 @@ impl Leading {
                 self.remote.objects.put(&name.key(self.log), content.clone()).await
             };
             match write.await {
-                failed @ Err(RemoteError::Store { .. }) if attempts_left > 0 => self.note(Activity::Upload, &failed),
+                failed @ Err(RemoteError::Store { .. }) if attempts_left > 0 => self.record(Activity::Upload, &failed),
                 outcome => return outcome,
             }
             self.remote.runtime.sleep(PAUSE).await;

@@ -14,10 +14,10 @@ use chronik_core::repair::choice::{
     next_step,
 };
 use chronik_core::repair::{in_words, joined};
-use chronik_core::wal::repair::{Damage, Remains};
+use chronik_core::wal::repair::{CorruptData, Damage};
 use chronik_core::wal::{Cause, ReadRange, WalError};
 use chronik_replicas::partitions::Partition;
-use chronik_replicas::partitions::damage::{Entry, PLACES_MAX, repairable, skipped};
+use chronik_replicas::partitions::damage::{DAMAGED_RANGES_MAX, Entry, repairable, skipped};
 use chronik_replicas::partitions::inspecting::Stored;
 use chronik_runtime::lock;
 use std::ops::Range;
@@ -89,7 +89,7 @@ fn ranges(damage: &[Damage]) -> Vec<Range<Offset>> {
 }
 
 fn is_unreadable(damage: &[Damage]) -> bool {
-    damage.iter().any(|it| it.remains == Remains::Unreadable)
+    damage.iter().any(|it| it.corrupt_data == CorruptData::Unreadable)
 }
 
 /// The result of a step that says whether it has written all copies. A failure of the log ends the attempt.
@@ -98,7 +98,7 @@ fn copied(result: Result<bool, WalError>) -> Result<Copied, WalError> {
         Ok(true) => Ok(Copied::All),
         Ok(false) => Ok(Copied::NotAll),
         Err(why @ WalError::Failed(_)) => Err(why),
-        Err(why @ WalError::Full) => Ok(Copied::NoRoom(why.to_string())),
+        Err(why @ WalError::Full) => Ok(Copied::NoSpace(why.to_string())),
         Err(why) => Ok(Copied::Failed(with_causes(&why))),
     }
 }
@@ -217,7 +217,7 @@ impl<'a> Attempt<'a> {
             cannot_commit: is_uncommitted && has_too_few,
             has_other_replicas: !sources.nodes.is_empty(),
             away: sources.away.first().copied(),
-            awaited_spare: self.awaited_spare(sources),
+            awaited_stale_copy: self.awaited_stale_copy(sources),
             joining,
             fallback,
             attempts: self.known.attempts,
@@ -225,8 +225,8 @@ impl<'a> Attempt<'a> {
         })
     }
 
-    fn awaited_spare(&self, sources: &Sources<'_>) -> Option<Unrepaired> {
-        sources.awaited_spare.clone().filter(|_| !self.known.ignores_offline_disks)
+    fn awaited_stale_copy(&self, sources: &Sources<'_>) -> Option<Unrepaired> {
+        sources.awaited_stale_copy.clone().filter(|_| !self.known.ignores_offline_disks)
     }
 
     /// Lets clients read the records below `end` from the object store. `None` if that has lost some.
@@ -268,7 +268,7 @@ impl<'a> Attempt<'a> {
         if self.others_in_sync().is_empty() {
             return None;
         }
-        let damage = vec![Damage { offsets: WHOLE_LOG, remains: Remains::Unknown }];
+        let damage = vec![Damage { offsets: WHOLE_LOG, corrupt_data: CorruptData::Unknown }];
         self.take_steps(Condition::LogFailed, self.other_replicas(), damage).await.ok().flatten()
     }
 
@@ -300,7 +300,7 @@ impl<'a> Attempt<'a> {
         let mut damage = Vec::new();
         for range in joined(suspected) {
             damage.extend(self.stored.survey(range).await?);
-            damage.truncate(PLACES_MAX);
+            damage.truncate(DAMAGED_RANGES_MAX);
         }
         self.update(|entry| {
             entry.unchecked.retain(|offset| !self.known.unchecked.contains(offset));
@@ -340,8 +340,8 @@ impl<'a> Attempt<'a> {
             skipped: None,
             is_last_resort: false,
             away: Default::default(),
-            without_spares: Default::default(),
-            awaited_spare: None,
+            without_stale_copies: Default::default(),
+            awaited_stale_copy: None,
             log_start: Offset::ZERO,
         }
     }
@@ -412,10 +412,10 @@ impl<'a> Attempt<'a> {
 
     /// An in-sync replica whose whole log is intact. It is one that the controller lets lead, if there is such a one.
     async fn find_intact(&self, sources: &mut Sources<'_>) -> Option<NodeId> {
-        let obstacles = self.repairs.peers.controller_client.as_ref()?.obstacles();
+        let demotion_reasons = self.repairs.peers.controller_client.as_ref()?.demotion_reasons();
         let image = self.repairs.metadata.image();
         let mut nodes = self.others_in_sync();
-        nodes.sort_by_key(|node| obstacles.brokers.contains_key(node) || image.is_drained(*node));
+        nodes.sort_by_key(|node| demotion_reasons.brokers.contains_key(node) || image.is_drained(*node));
         for node in nodes {
             if sources.is_intact(node).await && self.others_in_sync().contains(&node) {
                 return Some(node);
@@ -459,7 +459,7 @@ impl<'a> Attempt<'a> {
             if let Some(node) = sources.away.first() {
                 return Ok(Some(Unrepaired::NodeAway(*node)));
             }
-            if let Some(why) = self.awaited_spare(sources) {
+            if let Some(why) = self.awaited_stale_copy(sources) {
                 return Ok(Some(why));
             }
             if replaces_ranges {

@@ -1,13 +1,13 @@
-//! Reads other replicas and the object store for [`chronik_replicas::partitions::cover`].
+//! Reads other replicas and the object store for [`chronik_replicas::partitions::redundancy`].
 
 use super::Repairs;
 use super::sources::ANSWER_WITHIN;
 use async_trait::async_trait;
-use chronik_core::copies::cover::END;
+use chronik_core::copies::redundancy::END;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::remote::Head;
 use chronik_core::wal::ReadRange;
-use chronik_replicas::partitions::cover::{Elsewhere, Piece};
+use chronik_replicas::partitions::redundancy::{Elsewhere, Piece};
 use chronik_wire::operations::ReadCopy;
 use chronik_wire::operations::repair::Position;
 

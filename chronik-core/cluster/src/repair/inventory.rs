@@ -33,7 +33,7 @@ impl Repairs {
             let is_on_disk = |log: LogId| {
                 let state = state.as_ref()?;
                 let disk = state.find(path)?.1.filter(|disk| !state.is_online(*disk))?;
-                Some(state.places.disks(log).contains(&disk))
+                Some(state.locations.disks(log).contains(&disk))
             };
             inventory.partitions.retain(|log, _| is_on_disk(*log) == Some(true));
         }

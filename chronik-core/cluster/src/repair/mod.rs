@@ -22,10 +22,10 @@ use crate::quorum::controller_client::ControllerClient;
 use crate::quorum::forward::Peers;
 use crate::remote::Remote;
 use chronik_core::ids::{LogId, NodeId};
-use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
+use chronik_core::outlier::Episode;
 use chronik_core::problems::findings::DamagedLog;
 use chronik_core::time::Timestamp;
-use chronik_core::vitals::Episode;
 use chronik_replicas::metadata::MetadataLog;
 use chronik_replicas::partitions::PartitionTable;
 use chronik_replicas::partitions::damage::{DamageList, Entry};
@@ -69,7 +69,7 @@ impl Repairs {
     fn stored(&self, id: LogId) -> Option<Stored> {
         let log = self.partitions.engines().paired_log(id).filter(|_| self.partitions.is_assigned(id))?;
         let engines = self.partitions.engines().clone();
-        Some(Stored { id, log, runtime: self.runtime.clone(), engines, is_background: false, is_spare: false })
+        Some(Stored { id, log, runtime: self.runtime.clone(), engines, is_background: false, is_stale_copy: false })
     }
 
     pub fn new(
@@ -91,7 +91,7 @@ impl Repairs {
             repaired: Count::default(),
             checked_at: Mutex::default(),
         });
-        repairs.partitions.covers.elsewhere.get_or_init(|| Arc::<Self>::downgrade(&repairs));
+        repairs.partitions.redundancy_checker.elsewhere.get_or_init(|| Arc::<Self>::downgrade(&repairs));
         repairs
     }
 
@@ -155,7 +155,7 @@ pub async fn run(repairs: Arc<Repairs>) {
     // A run that has panicked has left both.
     lock(&list.entries).values_mut().for_each(|entry| entry.is_running = false);
     if let Some(client) = &repairs.peers.controller_client {
-        client.own_obstacles.set(Obstacle::ReadErrors, None);
+        client.own_demotion_reasons.set(DemotionReason::ReadErrors, None);
     }
     loop {
         let now = repairs.runtime.monotonic();
@@ -174,7 +174,7 @@ pub async fn run(repairs: Arc<Repairs>) {
         };
         if let Some(client) = &repairs.peers.controller_client {
             let fault = has_read_errors.then(|| "its storage returns errors for reads".to_owned());
-            client.own_obstacles.observe(Obstacle::ReadErrors, &mut read_errors, now, fault);
+            client.own_demotion_reasons.observe(DemotionReason::ReadErrors, &mut read_errors, now, fault);
         }
         tokio::select! {
             biased;

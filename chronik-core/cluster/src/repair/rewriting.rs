@@ -5,12 +5,12 @@ use chronik_core::batch::{Batch, batches};
 use chronik_core::ids::Offset;
 use chronik_core::pending::Pending;
 use chronik_core::repair::giving_up::LostRange;
-use chronik_core::wal::repair::{Damage, Inspected, Remains, Rewrite};
+use chronik_core::wal::repair::{CorruptData, Damage, Inspected, Rewrite};
 use chronik_core::wal::{Cause, Run, WalError};
 use chronik_replicas::partitions::Partition;
 use chronik_replicas::partitions::damage::repairable;
+use chronik_replicas::partitions::future_logs::Patches;
 use chronik_replicas::partitions::inspecting::Stored;
-use chronik_replicas::partitions::second_logs::Patches;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -68,7 +68,7 @@ impl Content<'_, '_> {
         let (next, piece) = match found {
             Found::Batches(found) => (found.last().map_or(end, |last| last.header.next_offset()), Ok(found)),
             // One run is not divided.
-            Found::Nothing(_) if matches!(damage.remains, Remains::Run { .. }) => (end, Err(damage.clone())),
+            Found::Nothing(_) if matches!(damage.corrupt_data, CorruptData::Run { .. }) => (end, Err(damage.clone())),
             Found::Nothing(next) => (next, Err(Damage { offsets: start..next, ..damage.clone() })),
         };
         self.left.start = self.left.start.max(next);
@@ -92,7 +92,7 @@ pub(super) async fn substitutes(
             && let Some(piece) = content.next().await?
         {
             for batch in piece.iter().flatten() {
-                range.note(batch);
+                range.record(batch);
                 at = batch.header.next_offset();
             }
         }

@@ -7,10 +7,10 @@ use super::Repairs;
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::time::{Monotonic, Timestamp};
-use chronik_core::wal::repair::{Inspected, Remains};
+use chronik_core::wal::repair::{CorruptData, Inspected};
 use chronik_core::wal::{Cause, Survives, WalError};
-use chronik_replicas::engines::notes::SCRUB;
-use chronik_replicas::partitions::damage::PLACES_MAX;
+use chronik_replicas::engines::state_files::SCRUB;
+use chronik_replicas::partitions::damage::DAMAGED_RANGES_MAX;
 use chronik_replicas::partitions::inspecting::Stored;
 use chronik_runtime::lock;
 use chronik_wire::operations::repair::{Damaged, Position, Step};
@@ -41,10 +41,10 @@ struct Saved {
 pub async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
     let engines = repairs.partitions.engines();
     let list = repairs.list();
-    let mut saved: Saved = engines.read_note(SCRUB).await.unwrap_or_default();
-    if engines.is_note_damaged(SCRUB) {
+    let mut saved: Saved = engines.read_state_file(SCRUB).await.unwrap_or_default();
+    if engines.is_state_file_damaged(SCRUB) {
         // A new pass begins, and finds the damaged records again.
-        let _is_repeated_below = engines.write_note(SCRUB, &saved).await;
+        let _is_repeated_below = engines.write_state_file(SCRUB, &saved).await;
     }
     *lock(&repairs.checked_at) = saved.checked_at_ms.map(Timestamp);
     saved.damaged.iter().for_each(|at| list.report(at.log(), Offset(at.offset), false));
@@ -78,11 +78,13 @@ pub async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
         saved.damaged.clear();
         for (id, entry) in &*lock(&list.entries) {
             saved.damaged.extend(entry.ranges.iter().map(|range| Position::new(*id, range.start)));
-            saved.damaged.truncate(PLACES_MAX);
+            saved.damaged.truncate(DAMAGED_RANGES_MAX);
         }
         // After a failure, the next start repeats a part of the pass.
         let present = serde_json::to_value(&saved).ok();
-        if (present != written || engines.is_note_damaged(SCRUB)) && engines.write_note(SCRUB, &saved).await.is_ok() {
+        if (present != written || engines.is_state_file_damaged(SCRUB))
+            && engines.write_state_file(SCRUB, &saved).await.is_ok()
+        {
             written = present;
         }
     }
@@ -124,7 +126,7 @@ impl Check<'_> {
             *lock(&self.repairs.checked_at) = Some(self.repairs.runtime.wall());
             // The operator has followed the remedy.
             if self.rate.is_none() {
-                table.engines().forget_replaced_notes();
+                table.engines().forget_replaced_state_files();
                 table.forget_lost_records().await;
                 table.totals().aborted.change(table.engines(), Vec::clear).await;
             }
@@ -145,7 +147,7 @@ impl Check<'_> {
             let bytes = match piece {
                 Inspected::Intact(chunk) => chunk.bytes.len() as u64,
                 Inspected::Damaged(damage) => {
-                    repairs.list().report(id, damage.offsets.start, damage.remains != Remains::Unreadable);
+                    repairs.list().report(id, damage.offsets.start, damage.corrupt_data != CorruptData::Unreadable);
                     step.found.push(Damaged::new(topic, id.partition, &[damage.offsets]));
                     0
                 }
@@ -155,7 +157,7 @@ impl Check<'_> {
             if let Some(rate) = self.rate {
                 repairs.runtime.sleep(Duration::from_secs_f64(bytes.max(COST_BYTES_MIN) as f64 / rate as f64)).await;
             }
-            if self.until <= repairs.runtime.monotonic() || step.found.len() >= PLACES_MAX {
+            if self.until <= repairs.runtime.monotonic() || step.found.len() >= DAMAGED_RANGES_MAX {
                 step.next = Some(Position { end: Some(left.end.0), ..Position::new(id, left.start) });
                 break;
             }

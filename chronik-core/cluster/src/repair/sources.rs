@@ -3,19 +3,19 @@
 
 use super::Repairs;
 use chronik_core::batch::{Batch, batches};
-use chronik_core::copies::{Kind, Place};
+use chronik_core::copies::{Kind, LogLocation};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::requests::FORWARD_BYTES_MAX;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::payload::Payload;
 use chronik_core::repair::choice::Unrepaired;
 use chronik_core::repair::{last_resort, usable};
-use chronik_core::wal::repair::{Damage, Inspected, Remains};
+use chronik_core::wal::repair::{CorruptData, Damage, Inspected};
 use chronik_core::wal::{Cause, WalError};
 use chronik_replicas::engines::copies::{Copies, Listing};
 use chronik_replicas::engines::is_incomplete;
 use chronik_replicas::partitions::inspecting::Stored;
-use chronik_wire::operations::repair::{Offer, Position, SpareOffer};
+use chronik_wire::operations::repair::{Offer, Position, StaleCopyOffer};
 use chronik_wire::operations::{ReadCopy, ReadSpare};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -41,35 +41,36 @@ pub async fn offer(repairs: &Repairs, ReadCopy { from, upto }: ReadCopy) -> Resu
 }
 
 /// Also works while the replica has no serving log.
-pub async fn offer_spare(
+pub async fn offer_stale_copy(
     repairs: &Repairs,
     ReadSpare { from, upto, number }: &ReadSpare,
     bytes_max: usize,
-) -> Result<SpareOffer, WalError> {
+) -> Result<StaleCopyOffer, WalError> {
     let (id, engines) = (from.log(), repairs.partitions.engines().clone());
     let logs = Copies::of(&engines, id);
-    let has_spares = repairs.partitions.is_assigned(id) && logs.listed().len() + logs.former().len() > 1;
-    let Listing { copies, unexamined } = if has_spares { logs.list().await } else { Listing::default() };
-    let spares = Vec::from_iter(copies.iter().filter(|it| it.kind == Kind::Spare && it.is_readable && it.is_own));
-    let serving = logs.serving().map(|log| log.place);
-    let has_failed = |place| Some(&place) != serving.as_ref() && unexamined.iter().any(|(other, _)| *other == place);
+    let has_stale_copies = repairs.partitions.is_assigned(id) && logs.listed().len() + logs.former().len() > 1;
+    let Listing { copies, unexamined } = if has_stale_copies { logs.list().await } else { Listing::default() };
+    let spares = Vec::from_iter(copies.iter().filter(|it| it.kind == Kind::StaleCopy && it.is_readable && it.is_own));
+    let serving = logs.serving().map(|log| log.location);
+    let has_failed =
+        |location| Some(&location) != serving.as_ref() && unexamined.iter().any(|(other, _)| *other == location);
     let offline_disk = engines.disk_state().and_then(|state| {
         let disk =
-            state.disks.keys().copied().find(|disk| !state.is_online(*disk) || has_failed(Place::Disk(*disk)))?;
+            state.disks.keys().copied().find(|disk| !state.is_online(*disk) || has_failed(LogLocation::Disk(*disk)))?;
         state.path(disk).map(str::to_owned)
     });
     let mut offer = Offer::default();
-    if let Some(spare) = spares.get(*number) {
-        let log = logs.open_spare(&spare.place).await.map_err(|why| WalError::Io(Cause::new(why)))?;
+    if let Some(stale_copy) = spares.get(*number) {
+        let log = logs.open_stale_copy(&stale_copy.location).await.map_err(|why| WalError::Io(Cause::new(why)))?;
         let runtime = repairs.runtime.clone();
-        let stored = Stored { id, log, runtime, engines: engines.clone(), is_background: false, is_spare: true };
+        let stored = Stored { id, log, runtime, engines: engines.clone(), is_background: false, is_stale_copy: true };
         offer = offer_from(repairs, &stored, Offset(from.offset), Some(Offset(*upto)), bytes_max).await?;
         // The first compaction has no progress until it ends.
         if is_incomplete(&*stored.log).await? {
             offer.compacted_to = Some(i64::MAX);
         }
     }
-    Ok(SpareOffer { offer, spares: spares.len(), offline_disk })
+    Ok(StaleCopyOffer { offer, spares: spares.len(), offline_disk })
 }
 
 async fn offer_from(
@@ -84,10 +85,14 @@ async fn offer_from(
     while let Some(piece) = stored.next(&mut left).await? {
         match piece {
             Inspected::Damaged(damage) => {
-                if !stored.is_spare {
-                    repairs.list().report(stored.id, damage.offsets.start, damage.remains != Remains::Unreadable);
+                if !stored.is_stale_copy {
+                    repairs.list().report(
+                        stored.id,
+                        damage.offsets.start,
+                        damage.corrupt_data != CorruptData::Unreadable,
+                    );
                 }
-                (offer.is_damaged, offer.is_unreadable) = (true, damage.remains == Remains::Unreadable);
+                (offer.is_damaged, offer.is_unreadable) = (true, damage.corrupt_data == CorruptData::Unreadable);
             }
             Inspected::Intact(_) if upto.is_none() && repairs.runtime.monotonic() < until => continue,
             Inspected::Intact(_) if upto.is_none() => {}
@@ -146,9 +151,9 @@ pub(super) struct Sources<'a> {
     /// Those that have not answered. They are not asked again.
     pub away: BTreeSet<NodeId>,
     /// The nodes that have no stale copies, or have not answered for them. They are not asked for stale copies again.
-    pub without_spares: BTreeSet<NodeId>,
+    pub without_stale_copies: BTreeSet<NodeId>,
     /// Why a stale copy may have been overlooked. It is known once a range has had no copy.
-    pub awaited_spare: Option<Unrepaired>,
+    pub awaited_stale_copy: Option<Unrepaired>,
     /// The highest start of their logs.
     pub log_start: Offset,
 }
@@ -179,28 +184,28 @@ impl Sources<'_> {
     }
 
     /// `None` after the last stale copy of the node.
-    async fn ask_spare(&mut self, node: NodeId, number: usize, offsets: &Range<Offset>) -> Option<Offer> {
+    async fn ask_stale_copy(&mut self, node: NodeId, number: usize, offsets: &Range<Offset>) -> Option<Offer> {
         let repairs = self.repairs;
         let is_own = node == repairs.node;
-        if self.without_spares.contains(&node) || !is_own && !repairs.can_list_copies(node) {
+        if self.without_stale_copies.contains(&node) || !is_own && !repairs.can_list_copies(node) {
             return None;
         }
         let request = ReadSpare { from: Position::new(self.own.id, offsets.start), upto: offsets.end.0, number };
         let answer = if is_own {
-            let read = repairs.runtime.timeout(ANSWER_WITHIN, offer_spare(repairs, &request, usize::MAX));
+            let read = repairs.runtime.timeout(ANSWER_WITHIN, offer_stale_copy(repairs, &request, usize::MAX));
             read.await.ok().and_then(Result::ok)
         } else {
             repairs.peers.operate(node, &request, ANSWER_WITHIN).await
         };
         if answer.as_ref().is_none_or(|answer| answer.spares == 0) {
-            self.without_spares.insert(node);
+            self.without_stale_copies.insert(node);
         }
-        let Some(SpareOffer { offer, spares, offline_disk }) = answer else {
-            self.awaited_spare.get_or_insert(Unrepaired::SpareUnread(node));
+        let Some(StaleCopyOffer { offer, spares, offline_disk }) = answer else {
+            self.awaited_stale_copy.get_or_insert(Unrepaired::StaleCopyUnread(node));
             return None;
         };
         if let Some(path) = offline_disk {
-            self.awaited_spare.get_or_insert(Unrepaired::DiskOffline(node, path));
+            self.awaited_stale_copy.get_or_insert(Unrepaired::DiskOffline(node, path));
         }
         (number < spares).then_some(offer)
     }
@@ -224,8 +229,8 @@ impl Sources<'_> {
         }
         for node in [&[self.repairs.node], &self.nodes[..]].concat() {
             for number in 0.. {
-                let Some(offer) = self.ask_spare(node, number, &damage.offsets).await else { break };
-                match self.take(damage, &offer, Kind::Spare) {
+                let Some(offer) = self.ask_stale_copy(node, number, &damage.offsets).await else { break };
+                match self.take(damage, &offer, Kind::StaleCopy) {
                     Found::Nothing(next) => end = end.min(next),
                     found => return found,
                 }

@@ -41,7 +41,7 @@ async fn advance(repairs: &Repairs, log: Unopened) {
             let began = repairs.runtime.monotonic();
             let Some(is_intact) = is_intact(repairs, leader, id).await else { return };
             let now = repairs.runtime.monotonic();
-            table.note_leader(id, epoch, is_intact, now + PAUSE_MIN.max(4 * now.0.saturating_sub(began.0)));
+            table.record_leader(id, epoch, is_intact, now + PAUSE_MIN.max(4 * now.0.saturating_sub(began.0)));
             is_intact
         }
     };

@@ -15,7 +15,7 @@ use ring::hmac;
 use std::ops::Bound;
 
 /// The size of a token's proof. Kafka's have the same.
-pub const TOKEN_PROOF_BYTES: usize = 64;
+pub(crate) const TOKEN_PROOF_BYTES: usize = 64;
 /// Users that are looked at for an example of a credential. Most users have the same mechanisms.
 const EXAMPLES_MAX: usize = 16;
 
@@ -46,19 +46,19 @@ pub fn token_of_proof(secret: &ClusterSecret, proof: &[u8]) -> Option<Uuid> {
 }
 
 /// The salt and the iterations for a delegation token's proof. They do not depend on whether the token exists.
-pub fn token_salt(secret: &ClusterSecret, mechanism: ScramMechanism, id: &str) -> (Vec<u8>, u32) {
+pub(crate) fn token_salt(secret: &ClusterSecret, mechanism: ScramMechanism, id: &str) -> (Vec<u8>, u32) {
     let random = derive(secret, mechanism.name(), &format!("token {id}"));
     (kafka_salt(&random).into_bytes(), ITERATIONS_MIN)
 }
 
 /// The credential that a password is compared with: the one whose hash takes less time.
-pub fn for_password(of_user: &UserCredentials) -> Option<(ScramMechanism, &ScramCredential)> {
+pub(crate) fn for_password(of_user: &UserCredentials) -> Option<(ScramMechanism, &ScramCredential)> {
     of_user.iter().next().map(|(mechanism, credential)| (*mechanism, credential))
 }
 
 /// A credential that no password matches, for a user that does not exist. `mechanism` is `None` for PLAIN, which compares a
 /// password.
-pub fn imitation(
+pub(crate) fn imitation(
     secret: &ClusterSecret,
     credentials: &Credentials,
     mechanism: Option<ScramMechanism>,

@@ -7,9 +7,9 @@ use super::bearer::TokenValidator;
 use super::bearer::message::BearerMessage;
 use super::bearer::token::BadToken;
 use super::gssapi::{self, Kerberos, KerberosError, TicketError};
+use super::login_throttle::Unchecked;
 use super::plain::PlainMessage;
 use super::scram::{Challenge, ClientFirst, credential, salt_password};
-use super::turns::Unchecked;
 use super::user_connections::TooManyOfUser;
 use super::{Authentication, derived};
 use base64::Engine;
@@ -209,7 +209,7 @@ impl Exchange {
             Exchange::ScramChallenged { mechanism, challenge, subject } => match subject {
                 Subject::User { name, exists, credential, old } => {
                     peer.user.clone_from(&name);
-                    let turn = authentication.turns.next(peer.address, &name, peer.until).await?;
+                    let permit = authentication.login_throttle.next(peer.address, &name, peer.until).await?;
                     let now = authentication.runtime.credential_time();
                     let old = old.filter(|old| now < old.until);
                     let verify = |stored| challenge.verify(mechanism, stored, token).map_err(bad_message);
@@ -222,14 +222,14 @@ impl Exchange {
                         _ if exists => return Err(AuthenticationError::WrongPassword),
                         _ => return Err(AuthenticationError::UnknownUser),
                     };
-                    turn.was_right();
+                    permit.was_right();
                     Ok(done)
                 }
                 Subject::Token { id, salt, iterations } => {
                     peer.user.clone_from(&id);
-                    let turn = authentication.turns.next(peer.address, &id, peer.until).await?;
+                    let permit = authentication.login_throttle.next(peer.address, &id, peer.until).await?;
                     let done = scram_token(authentication, mechanism, &challenge, &id, salt, iterations, token).await?;
-                    turn.was_right();
+                    permit.was_right();
                     Ok(done)
                 }
             },
@@ -265,7 +265,7 @@ async fn plain(
     let PlainMessage { authorization_id, user: name, password } = PlainMessage::parse(token).map_err(bad_message)?;
     peer.user = name.to_owned();
     check_identity(authorization_id, name)?;
-    let turn = authentication.turns.next(peer.address, name, peer.until).await?;
+    let permit = authentication.login_throttle.next(peer.address, name, peer.until).await?;
     let image = authentication.metadata.image();
     let credentials = image.credentials();
     let imitation = derived::imitation(authentication.secret(&image), credentials, None, name);
@@ -282,7 +282,7 @@ async fn plain(
         _ if exists => return Err(AuthenticationError::WrongPassword),
         _ => return Err(AuthenticationError::UnknownUser),
     };
-    turn.was_right();
+    permit.was_right();
     Ok(Step::Done(Vec::new(), client))
 }
 

@@ -1,7 +1,7 @@
 //! Limits wrong passwords.
 //!
 //! They are counted for each user at each address, and for each address, over all connections. Beyond a limit, further
-//! passwords are checked as slowly as failures are forgotten; until then, they wait ([`super::turns`]). The user can
+//! passwords are checked as slowly as failures are forgotten; until then, they wait ([`super::login_throttle`]). The user can
 //! authenticate at other addresses without waiting, and so can other users at the same address, unless far more attempts fail
 //! there.
 
@@ -84,7 +84,7 @@ impl Failures {
     }
 
     /// The users and addresses with so many failures that logins wait, or did a moment ago. No user: all at the address.
-    pub fn near_limit(&self, now: Monotonic) -> Vec<(IpAddr, Option<String>)> {
+    pub(crate) fn near_limit(&self, now: Monotonic) -> Vec<(IpAddr, Option<String>)> {
         let is_near = |(key, forgotten_at): &(&Key, &Monotonic)| {
             let limit = if key.1.is_some() { OF_USER } else { OF_ADDRESS };
             forgotten_at.0.saturating_sub(now.0) > limit.forget_one * (limit.burst / 2)

@@ -12,7 +12,7 @@
 
 use super::Authentication;
 use super::exchange::{Authenticated, AuthenticationError, Exchange, Peer, Step};
-use super::newcomers::REQUEST_BYTES_MAX;
+use super::unauthenticated::REQUEST_BYTES_MAX;
 use chronik_config::{KerberosRules, NoUser};
 use chronik_core::security::Principal;
 use chronik_runtime::identity::{AuthenticationMethod, Identity};

@@ -3,7 +3,7 @@
 //! - [`exchange`]: the tokens of each mechanism. [`plain`], [`scram`], [`bearer`], `gssapi`: their messages and
 //!   computations.
 //! - [`derived`]: what depends on the cluster's secret, such as the answers for unknown users.
-//! - [`failures`], [`turns`], [`newcomers`]: limits for clients that have not authenticated. [`user_connections`]: for those that
+//! - [`failures`], [`login_throttle`], [`unauthenticated_connections`]: limits for clients that have not authenticated. [`user_connections`]: for those that
 //!   have.
 //!
 //! Users and delegation tokens are part of the metadata ([`chronik_core::metadata::credentials`]).
@@ -13,9 +13,9 @@ pub mod derived;
 pub mod exchange;
 pub mod failures;
 pub mod gssapi;
-pub mod newcomers;
+pub mod login_throttle;
 pub mod plain;
-pub mod turns;
+pub mod unauthenticated;
 pub mod user_connections;
 
 pub use chronik_wire::scram;
@@ -28,12 +28,12 @@ use chronik_core::security::{ScramCredential, ScramMechanism};
 use chronik_replicas::metadata::MetadataLog;
 use chronik_runtime::{Runtime, lock};
 use gssapi::Kerberos;
-use newcomers::Newcomers;
+use login_throttle::LoginThrottle;
 use ring::hmac;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::Semaphore;
-use turns::Turns;
+use unauthenticated::UnauthenticatedConnections;
 use user_connections::UserConnections;
 
 /// The maximum number of remembered passwords. If there are more, all are forgotten and hashed again.
@@ -56,7 +56,7 @@ pub struct KeysWanted {
 pub struct Authentication {
     runtime: Runtime,
     metadata: MetadataLog,
-    pub newcomers: Arc<Newcomers>,
+    pub unauthenticated_connections: Arc<UnauthenticatedConnections>,
     pub user_connections: Arc<UserConnections>,
     accepts_delegation_tokens: bool,
     /// The node has single sign-on, so no other login may have one of its names.
@@ -70,7 +70,7 @@ pub struct Authentication {
     /// By the name of the listener.
     kerberos: OnceLock<BTreeMap<String, Kerberos>>,
     /// Limits wrong passwords.
-    pub turns: Turns,
+    pub login_throttle: LoginThrottle,
     pub session_questions: Semaphore,
     /// Digests of verified passwords. Further logins with them need no slow hash.
     verified: Mutex<BTreeSet<Digest>>,
@@ -107,7 +107,7 @@ impl Authentication {
         }
         Arc::new(Self {
             metadata,
-            newcomers: Newcomers::new(runtime.clone(), count_max, within),
+            unauthenticated_connections: UnauthenticatedConnections::new(runtime.clone(), count_max, within),
             user_connections: UserConnections::new(limits.connections_per_user as usize),
             accepts_delegation_tokens: config.delegation_tokens.enabled,
             reserves_sso_names: config.console.sso.is_on(),
@@ -116,7 +116,7 @@ impl Authentication {
             ticket_checks: Arc::new(Semaphore::new((processors / 2).max(2))),
             kerberos: OnceLock::new(),
             // The other half is left for clients that need not wait.
-            turns: Turns::new(runtime.clone(), (count_max / 2).max(1)),
+            login_throttle: LoginThrottle::new(runtime.clone(), (count_max / 2).max(1)),
             session_questions: Semaphore::new(SESSION_QUESTIONS_MAX),
             verified: Mutex::default(),
             validators,

@@ -15,7 +15,7 @@ pub struct UserConnections {
 
 /// A counted connection. Its slot is released when this is dropped.
 #[derive(Debug)]
-pub struct UserPlace {
+pub struct UserSlot {
     connections: Arc<UserConnections>,
     user: Principal,
 }
@@ -36,18 +36,18 @@ impl UserConnections {
     }
 
     /// Counts a connection.
-    pub fn enter(self: &Arc<Self>, user: &Principal) -> Result<UserPlace, TooManyOfUser> {
+    pub fn enter(self: &Arc<Self>, user: &Principal) -> Result<UserSlot, TooManyOfUser> {
         let mut open = self.open();
         let count = open.get(user).copied().unwrap_or_default();
         if count >= self.max {
             return Err(TooManyOfUser(self.max));
         }
         open.insert(user.clone(), count + 1);
-        Ok(UserPlace { connections: self.clone(), user: user.clone() })
+        Ok(UserSlot { connections: self.clone(), user: user.clone() })
     }
 }
 
-impl Drop for UserPlace {
+impl Drop for UserSlot {
     fn drop(&mut self) {
         let mut open = self.connections.open();
         match open.get_mut(&self.user) {
@@ -65,12 +65,12 @@ mod tests {
     fn each_user_has_its_own_connections() {
         let connections = UserConnections::new(2);
         let [alice, bob] = ["alice", "bob"].map(Principal::user);
-        let mut places: Vec<_> = (0..2).map(|_| connections.enter(&alice).expect("there is room")).collect();
+        let mut slots: Vec<_> = (0..2).map(|_| connections.enter(&alice).expect("there is room")).collect();
         assert_eq!(connections.enter(&alice).err(), Some(TooManyOfUser(2)));
         assert!(connections.enter(&bob).is_ok());
-        places.pop();
+        slots.pop();
         assert!(connections.enter(&alice).is_ok());
-        drop(places);
+        drop(slots);
         assert!(connections.open().is_empty(), "users without connections need no memory");
     }
 }

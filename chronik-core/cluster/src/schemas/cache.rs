@@ -17,15 +17,15 @@ pub(super) struct Cache<V> {
 struct Entries<V> {
     by_context: BTreeMap<String, BTreeMap<SchemaId, Entry<V>>>,
     /// In the order of their insertion. Entries that are used are inserted again when they expire, so the first is the idlest.
-    by_turn: BTreeMap<u64, (String, SchemaId)>,
-    next_turn: u64,
+    by_insertion: BTreeMap<u64, (String, SchemaId)>,
+    next_insertion: u64,
     bytes: usize,
     generation: u64,
 }
 
 struct Entry<V> {
     cached: Cached<V>,
-    turn: u64,
+    insertion: u64,
 }
 
 pub(super) struct Cached<V> {
@@ -51,7 +51,7 @@ impl<V> Clone for Cached<V> {
 
 impl<V> Entries<V> {
     fn of_generation(generation: u64) -> Self {
-        Self { by_context: BTreeMap::new(), by_turn: BTreeMap::new(), next_turn: 0, bytes: 0, generation }
+        Self { by_context: BTreeMap::new(), by_insertion: BTreeMap::new(), next_insertion: 0, bytes: 0, generation }
     }
 
     fn remove(&mut self, context: &str, id: SchemaId) {
@@ -60,7 +60,7 @@ impl<V> Entries<V> {
         if entries.is_empty() {
             self.by_context.remove(context);
         }
-        self.by_turn.remove(&entry.turn);
+        self.by_insertion.remove(&entry.insertion);
         self.bytes -= ENTRY_BYTES + entry.cached.bytes;
     }
 }
@@ -90,18 +90,18 @@ impl<V> Cache<V> {
         entries.remove(context, id);
         entries.bytes += ENTRY_BYTES + cached.bytes;
         while entries.bytes > self.bytes_max
-            && let Some((_, (context, id))) = entries.by_turn.pop_first()
+            && let Some((_, (context, id))) = entries.by_insertion.pop_first()
         {
             entries.remove(&context, id);
         }
-        let turn = entries.next_turn;
-        entries.next_turn += 1;
-        entries.by_turn.insert(turn, (context.to_owned(), id));
-        entries.by_context.entry(context.to_owned()).or_default().insert(id, Entry { cached, turn });
+        let insertion = entries.next_insertion;
+        entries.next_insertion += 1;
+        entries.by_insertion.insert(insertion, (context.to_owned(), id));
+        entries.by_context.entry(context.to_owned()).or_default().insert(id, Entry { cached, insertion });
     }
 
     /// Lets an entry be used until then.
-    pub fn postpone(&self, context: &str, id: SchemaId, until: Monotonic) {
+    pub(crate) fn postpone(&self, context: &str, id: SchemaId, until: Monotonic) {
         if let Some(entry) = lock(&self.entries).by_context.get_mut(context).and_then(|it| it.get_mut(&id)) {
             entry.cached.asks_at = entry.cached.asks_at.max(until);
         }

@@ -148,7 +148,7 @@ impl Work {
     }
 
     /// The answer with a version of the request's subject.
-    pub fn answer_with(&self, found: &Found) -> Result<Answer, Error> {
+    pub(crate) fn answer_with(&self, found: &Found) -> Result<Answer, Error> {
         let schema = self.in_requested_form(self.context(), found.id, &found.content)?;
         let subject = Some(self.subject.clone());
         Ok(Answer::Schema(Schema { subject, version: Some(found.version), deleted: found.is_deleted, ..schema }))
@@ -170,7 +170,7 @@ impl Work {
     }
 
     /// The inner error says why the schema is invalid, which an imported one may be.
-    pub fn parse_stored(
+    pub(crate) fn parse_stored(
         &self,
         context: &str,
         content: &Content,

@@ -178,7 +178,7 @@ impl Work {
     }
 
     /// Answers without parsing if a version has the very text of the request.
-    pub fn find_equal_text(&self) -> Result<Option<Answer>, Error> {
+    pub(crate) fn find_equal_text(&self) -> Result<Option<Answer>, Error> {
         if matches!(*self.request, Request::Check { .. }) || self.imported_id()?.is_some() {
             return Ok(None);
         }

@@ -66,7 +66,7 @@ fn mode_answer(mode: Mode) -> Answer {
 }
 
 impl Work {
-    pub fn authorize_settings(&self) -> Result<(), Error> {
+    pub(crate) fn authorize_settings(&self) -> Result<(), Error> {
         let (access, request, scope) = (&self.access, &*self.request, self.subject.as_str());
         let is_of_subject = !subject::split(scope).1.is_empty() && !matches!(request, Request::ReserveIds { .. });
         let begins_import = matches!(request, Request::SetMode { mode, .. } if Mode::named(mode) == Ok(Mode::Import));
@@ -114,7 +114,7 @@ impl Work {
         })
     }
 
-    pub fn after_settings(&self, done: Done) -> Result<Answer, Error> {
+    pub(crate) fn after_settings(&self, done: Done) -> Result<Answer, Error> {
         Ok(match (done, &*self.request) {
             (_, Request::SetConfig { config, .. }) => {
                 let mut sent = to_answer(to_stored(config)?);

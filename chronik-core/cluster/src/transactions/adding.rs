@@ -233,7 +233,7 @@ impl Adder {
             let start = starts.next();
             let verified = shard.with(|coordinator, _| {
                 coordinator.verify(id, producer, topic, partition)?;
-                start.into_iter().for_each(|it| coordinator.note_start(id, topic, partition, it));
+                start.into_iter().for_each(|it| coordinator.record_partition_start(id, topic, partition, it));
                 Ok::<_, TransactionError>(())
             });
             // Without syncs, a crash of all nodes counts as a loss. The coordinator would forget the start in that crash.

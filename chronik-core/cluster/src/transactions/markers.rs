@@ -303,7 +303,7 @@ impl MarkerSender {
         for (leader, partitions) in by_leader {
             let entry = entry.with(partitions);
             let Some(node) = leader else {
-                self.note_failure(&entry, |_| ErrorCode::LEADER_NOT_AVAILABLE);
+                self.record_failure(&entry, |_| ErrorCode::LEADER_NOT_AVAILABLE);
                 self.retry(entry);
                 continue;
             };
@@ -337,7 +337,7 @@ impl MarkerSender {
         let waits = |(name, _): &(&str, i32)| awaiting.iter().any(|topic| *topic.name == **name);
         let waiting = entry.with(entry.partitions.iter().filter(waits).collect());
         waiting.partitions.iter().for_each(|(topic, partition)| entry.partitions.remove(topic, partition));
-        self.note_failure(&waiting, |_| ErrorCode::NOT_CONTROLLER);
+        self.record_failure(&waiting, |_| ErrorCode::NOT_CONTROLLER);
         self.retry(waiting);
     }
 
@@ -403,23 +403,23 @@ impl MarkerSender {
         }
         if !rest.is_empty() {
             let entry = Entry { partitions: rest, ..entry };
-            self.note_failure(&entry, |partition| {
+            self.record_failure(&entry, |partition| {
                 codes.get(&partition).copied().unwrap_or(ErrorCode::REQUEST_TIMED_OUT)
             });
             self.retry(entry);
         }
     }
 
-    fn note_failure<'a>(&self, entry: &'a Entry, code: impl Fn((&'a str, i32)) -> ErrorCode) {
+    fn record_failure<'a>(&self, entry: &'a Entry, code: impl Fn((&'a str, i32)) -> ErrorCode) {
         if let Some(first) = entry.partitions.iter().next() {
-            self.stuck.note(&entry.id, entry.since..self.runtime.monotonic(), first, code(first));
+            self.stuck.record(&entry.id, entry.since..self.runtime.monotonic(), first, code(first));
         }
     }
 
     /// Usually a new coordinator writes these markers, and this one stops. But an operator may have written a marker with an
     /// epoch that no coordinator has.
     fn retry_fenced(&self, mut entry: Entry) {
-        self.note_failure(&entry, |_| ErrorCode::TRANSACTION_COORDINATOR_FENCED);
+        self.record_failure(&entry, |_| ErrorCode::TRANSACTION_COORDINATOR_FENCED);
         let Some(own) = self.own.upgrade() else { return };
         self.runtime.spawn(async move {
             own.runtime.sleep(FENCED_PAUSE).await;

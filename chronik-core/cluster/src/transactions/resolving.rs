@@ -112,7 +112,7 @@ pub(super) fn unclean_epochs(image: &Image) -> BTreeMap<LogId, LeaderEpoch> {
 impl Transactions {
     /// Aborts the ongoing transactions with those of these partitions that have begun an unclean epoch. Call it before the image
     /// is published, so that no client of this node commits after it has seen the election.
-    pub(crate) fn note_elections(&self, image: &Image, changed: &BTreeSet<LogId>) {
+    pub(crate) fn record_elections(&self, image: &Image, changed: &BTreeSet<LogId>) {
         let (mut known, mut lost) = (lock(&self.unclean_epochs), Partitions::default());
         for log in changed {
             let Some(topic) = image.topic_by_id(log.topic) else { continue };
@@ -124,7 +124,7 @@ impl Transactions {
         if lost.is_empty() {
             return;
         }
-        known.retain(|log, _| image.existing_or_kept(log.topic).is_some());
+        known.retain(|log, _| image.existing_or_soft_deleted(log.topic).is_some());
         drop(known);
         for shard in self.shards().iter().filter(|_| image.feature_level(RELEASE) >= RELEASE_0_6) {
             shard.if_loaded(|coordinator, now| coordinator.abort_after_loss(now, &lost));

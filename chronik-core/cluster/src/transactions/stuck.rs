@@ -27,7 +27,7 @@ struct Stuck {
 pub struct StuckMarkers(Mutex<BTreeMap<Arc<str>, Stuck>>);
 
 impl StuckMarkers {
-    pub(super) fn note(&self, id: &Arc<str>, during: Range<Monotonic>, (topic, index): (&str, i32), code: ErrorCode) {
+    pub(super) fn record(&self, id: &Arc<str>, during: Range<Monotonic>, (topic, index): (&str, i32), code: ErrorCode) {
         if during.end < during.start + STUCK_AFTER {
             return;
         }

@@ -230,7 +230,7 @@ fn topics_are_read_in_each_form() {
 const SASL: &str = "KAFKA_LISTENERS=IN://:1,SASL_OUT://:2 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=SASL_OUT:SASL_PLAINTEXT";
 
 #[test]
-fn users_are_read_from_each_place() {
+fn users_are_read_from_each_source() {
     let file = tempfile::NamedTempFile::new().expect("a file");
     let text = "KafkaServer { x.PlainLoginModule required username=\"b\" password=\"c\"\n user_a=\"1\"; };\n\
                 Client { x.PlainLoginModule required user_z=\"2\"; };";

@@ -131,7 +131,7 @@ impl HttpLogins {
         let began = broker.runtime.monotonic();
         let connection = ConnectionContext::new(self.listener.clone(), peer, 0);
         let validator = broker.authentication.validator(&self.model);
-        let until = began + broker.authentication.newcomers.within();
+        let until = began + broker.authentication.unauthenticated_connections.within();
         let mut client = Peer { address: peer.ip(), validator, kerberos: None, user: String::new(), until };
         let (method, checked) = match message {
             Ok((method, exchange, message)) => {

@@ -15,7 +15,7 @@ use crate::handlers;
 use bytes::Bytes;
 use chronik_cluster::sasl::exchange::{AuthenticationError, Exchange};
 use chronik_cluster::sasl::gssapi::{Stage, TICKET_TAG};
-use chronik_cluster::sasl::newcomers::{Newcomer, TooManyNewcomers};
+use chronik_cluster::sasl::unauthenticated::{TooManyUnauthenticated, UnauthenticatedConnection};
 use chronik_config::{Sasl, SaslMechanism};
 use chronik_core::security::ScramMechanism;
 use chronik_core::time::Monotonic;
@@ -36,7 +36,7 @@ pub struct Session {
     broker: Arc<Broker>,
     connection: Arc<ConnectionContext>,
     /// `None` once the client has authenticated.
-    newcomer: Option<Result<Newcomer, TooManyNewcomers>>,
+    unauthenticated: Option<Result<UnauthenticatedConnection, TooManyUnauthenticated>>,
     requests: u32,
     state: State,
     /// The state after the request that is being processed.
@@ -77,7 +77,7 @@ impl Session {
     /// The session of a new connection; `None` if the listener does not use SASL.
     pub fn begin(broker: &Arc<Broker>, connection: &Arc<ConnectionContext>) -> Option<Self> {
         connection.listener.config.sasl.is_on().then(|| Self {
-            newcomer: Some(broker.authentication.newcomers.enter()),
+            unauthenticated: Some(broker.authentication.unauthenticated_connections.enter()),
             broker: broker.clone(),
             connection: connection.clone(),
             requests: 0,
@@ -98,7 +98,7 @@ impl Session {
         {
             self.next = None;
             if let State::Established { mechanism, identity, .. } = &state {
-                self.newcomer = None;
+                self.unauthenticated = None;
                 // The client may authenticate again any number of times.
                 self.requests = 0;
                 self.established = Some((*mechanism, identity.clone()));
@@ -108,14 +108,14 @@ impl Session {
     }
 
     /// The limits of a client that has not authenticated; `None` for others. An error closes the connection.
-    pub fn newcomer(&mut self) -> Result<Option<&mut Newcomer>, Close> {
+    pub fn unauthenticated(&mut self) -> Result<Option<&mut UnauthenticatedConnection>, Close> {
         self.update();
         if let State::Over(why) = &self.state {
             return Err(Close(why.clone()));
         }
-        match &mut self.newcomer {
+        match &mut self.unauthenticated {
             Some(Err(why)) => Err(Close(why.to_string())),
-            Some(Ok(newcomer)) => Ok(Some(newcomer)),
+            Some(Ok(unauthenticated)) => Ok(Some(unauthenticated)),
             None => Ok(None),
         }
     }
@@ -226,10 +226,10 @@ impl Session {
         };
         let (sender, next) = oneshot::channel();
         self.next = Some(next);
-        let newcomers = &self.broker.authentication.newcomers;
-        let until = match &self.newcomer {
-            Some(Ok(newcomer)) => newcomer.until(),
-            _ => self.broker.runtime.monotonic() + newcomers.within(),
+        let unauthenticated_connections = &self.broker.authentication.unauthenticated_connections;
+        let until = match &self.unauthenticated {
+            Some(Ok(unauthenticated)) => unauthenticated.until(),
+            _ => self.broker.runtime.monotonic() + unauthenticated_connections.within(),
         };
         let attempt = Attempt {
             broker: self.broker.clone(),

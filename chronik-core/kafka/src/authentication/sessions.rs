@@ -157,7 +157,7 @@ pub async fn find(broker: &Broker, cookie: &str) -> Result<Option<Identity>, Ses
         let caught_up = async { images.wait_for(knows).await.is_ok() };
         if !matches!(broker.runtime.timeout(BEHIND_WAIT, caught_up).await, Ok(true)) {
             // The cookie may also be from before a restore, whose positions this cluster has not reached.
-            let _turn = broker.authentication.session_questions.try_acquire().or(Err(SessionError::Behind))?;
+            let _permit = broker.authentication.session_questions.try_acquire().or(Err(SessionError::Behind))?;
             let request = EndSession { id, dry_run: true };
             let exists = ask(broker, &request, BEHIND_WAIT, || at_controller::end(broker, request.clone())).await;
             return if matches!(exists, Ok(false)) { Ok(None) } else { Err(SessionError::Behind) };

@@ -118,14 +118,14 @@ impl Exchange {
         };
         let runtime = &requests.broker.runtime;
         let queue = self.with_peer(node, |peer| peer.queue.clone());
-        let place = queue.take(frame.iter().map(Bytes::len).sum());
-        let place = runtime.timeout_at(deadline, place).await.or(Err(CallerError::Busy(node)))?;
+        let permit = queue.take(frame.iter().map(Bytes::len).sum());
+        let permit = runtime.timeout_at(deadline, permit).await.or(Err(CallerError::Busy(node)))?;
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let (sender, answer) = oneshot::channel();
         // Before the frame is queued, so that the end of its session is not missed.
         self.with_peer(node, |peer| peer.asked.insert(number, sender));
         let mut asked = Asked { exchange: self, node, number, is_pending: false };
-        if !self.channel.send(node, CALL, number, body(caller.to_bytes(), frame, place)) {
+        if !self.channel.send(node, CALL, number, body(caller.to_bytes(), frame, permit)) {
             return Err(CallerError::Unreachable(node));
         }
         asked.is_pending = true;
@@ -168,9 +168,9 @@ impl Exchange {
         broker.runtime.clone().spawn(async move {
             let answering = async {
                 let response = admitted.respond().await?;
-                let place = queue.take(response.bytes()).await;
+                let permit = queue.take(response.bytes()).await;
                 let memory = broker.callers.hold_response(&broker, response.bytes(), is_fetch)?;
-                let answer = body(Bytes::from_static(&[ANSWERED]), response.read().await?, (place, memory));
+                let answer = body(Bytes::from_static(&[ANSWERED]), response.read().await?, (permit, memory));
                 exchange.channel.send(from, CALLED, number, answer).then_some(()).ok_or(CallerError::Lost(from))
             };
             let answered = tokio::select! {

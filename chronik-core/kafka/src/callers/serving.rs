@@ -177,7 +177,7 @@ impl Admitted {
         let is_produce = has_key(&frame, ProduceRequest::KEY);
         let answered = match dispatcher.dispatch(frame) {
             Ok(Answer::Ready(encoded)) => Some(encoded),
-            Ok(Answer::Later(working) | Answer::InTurn(working)) => working.await.ok().flatten(),
+            Ok(Answer::Later(working) | Answer::InOrder(working)) => working.await.ok().flatten(),
             Ok(Answer::Exclusive(working)) => {
                 let finishing = dispatcher.broker.runtime.spawn_with_result(async move {
                     let _memory = memory;

@@ -87,15 +87,15 @@ impl Activity {
 
     pub(crate) fn count_received(&self, bytes: u64, now: Instant) {
         self.received_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.note_traffic(now);
+        self.record_traffic(now);
     }
 
     pub(crate) fn count_sent(&self, bytes: u64, now: Instant) {
         self.sent_bytes.fetch_add(bytes, Ordering::Relaxed);
-        self.note_traffic(now);
+        self.record_traffic(now);
     }
 
-    fn note_traffic(&self, now: Instant) {
+    fn record_traffic(&self, now: Instant) {
         self.last_traffic_ms.store(millis(now.saturating_duration_since(self.opened)), Ordering::Relaxed);
     }
 

@@ -51,8 +51,8 @@ pub(crate) struct Session {
     pub(super) last_used: Timestamp,
     /// By their numbers in the fetch order, which only grow.
     entries: BTreeMap<u64, Entry>,
-    turns: HashMap<(TopicRef, i32), u64>,
-    last_turn: u64,
+    ranks: HashMap<(TopicRef, i32), u64>,
+    last_rank: u64,
     due: BTreeSet<u64>,
     /// The view in which the other partitions were idle.
     view: Option<View>,
@@ -67,8 +67,8 @@ impl Session {
             created: now,
             last_used: now,
             entries: BTreeMap::new(),
-            turns: HashMap::new(),
-            last_turn: 0,
+            ranks: HashMap::new(),
+            last_rank: 0,
             due: BTreeSet::new(),
             view: None,
         }
@@ -79,34 +79,34 @@ impl Session {
     }
 
     pub(super) fn want(&mut self, target: Target) {
-        let turn = *self.turns.entry((target.topic.clone(), target.partition)).or_insert(self.last_turn + 1);
-        self.last_turn = self.last_turn.max(turn);
+        let rank = *self.ranks.entry((target.topic.clone(), target.partition)).or_insert(self.last_rank + 1);
+        self.last_rank = self.last_rank.max(rank);
         let wanted = target.wanted;
-        self.entries.entry(turn).or_insert(Entry { target, last_sent: None }).target.wanted = wanted;
-        self.due.insert(turn);
+        self.entries.entry(rank).or_insert(Entry { target, last_sent: None }).target.wanted = wanted;
+        self.due.insert(rank);
     }
 
     pub(super) fn forget(&mut self, key: &(TopicRef, i32)) {
-        if let Some(turn) = self.turns.remove(key) {
-            self.entries.remove(&turn);
-            self.due.remove(&turn);
+        if let Some(rank) = self.ranks.remove(key) {
+            self.entries.remove(&rank);
+            self.due.remove(&rank);
         }
     }
 
-    pub(super) fn turn_of(&self, target: &Target) -> Option<u64> {
-        self.turns.get(&(target.topic.clone(), target.partition)).copied()
+    pub(super) fn rank_of(&self, target: &Target) -> Option<u64> {
+        self.ranks.get(&(target.topic.clone(), target.partition)).copied()
     }
 
     /// The partitions whose replicas have changed become due. Returns their numbers in the fetch order.
     pub fn take_changes(&mut self) -> Vec<u64> {
         let mut changed = self.watch.take();
-        changed.retain(|turn| self.entries.contains_key(turn));
+        changed.retain(|rank| self.entries.contains_key(rank));
         self.due.extend(&changed);
         changed
     }
 
     /// In another view, all partitions become due.
-    pub fn set_view(&mut self, view: &View) {
+    pub(crate) fn set_view(&mut self, view: &View) {
         if self.view.as_ref() != Some(view) {
             self.view = Some(view.clone());
             self.due = self.entries.keys().copied().collect();
@@ -115,32 +115,32 @@ impl Session {
 
     /// The partitions to read, in their order.
     pub fn due(&self) -> impl Iterator<Item = (u64, &Target)> {
-        self.due.iter().filter_map(|turn| Some((*turn, self.target(*turn)?)))
+        self.due.iter().filter_map(|rank| Some((*rank, self.target(*rank)?)))
     }
 
-    pub fn target(&self, turn: u64) -> Option<&Target> {
-        self.entries.get(&turn).map(|entry| &entry.target)
+    pub fn target(&self, rank: u64) -> Option<&Target> {
+        self.entries.get(&rank).map(|entry| &entry.target)
     }
 
     /// Stores a result. Returns whether an incremental response must contain it.
-    pub fn note_result(&mut self, turn: u64, result: PartitionResult) -> bool {
+    pub(crate) fn record_result(&mut self, rank: u64, result: PartitionResult) -> bool {
         let offsets = Some((result.high_watermark, result.log_start));
-        let entry = self.entries.get_mut(&turn);
+        let entry = self.entries.get_mut(&rank);
         entry.is_none_or(|entry| std::mem::replace(&mut entry.last_sent, offsets) != offsets) || result.must_send
     }
 
     /// Moves a partition to the end of the order. It stays due.
-    pub fn end_turn(&mut self, turn: u64) {
-        let Some(entry) = self.entries.remove(&turn) else { return };
-        self.due.remove(&turn);
-        self.last_turn += 1;
-        self.turns.insert((entry.target.topic.clone(), entry.target.partition), self.last_turn);
-        self.entries.insert(self.last_turn, entry);
-        self.due.insert(self.last_turn);
+    pub(crate) fn move_to_end(&mut self, rank: u64) {
+        let Some(entry) = self.entries.remove(&rank) else { return };
+        self.due.remove(&rank);
+        self.last_rank += 1;
+        self.ranks.insert((entry.target.topic.clone(), entry.target.partition), self.last_rank);
+        self.entries.insert(self.last_rank, entry);
+        self.due.insert(self.last_rank);
     }
 
     /// The partition has nothing for the consumer, and its replica is watched.
-    pub fn set_idle(&mut self, turn: u64) {
-        self.due.remove(&turn);
+    pub(crate) fn set_idle(&mut self, rank: u64) {
+        self.due.remove(&rank);
     }
 }

@@ -5,8 +5,7 @@ pub use chronik_proto_kafka::api::alter_configs::AlterConfigsRequest;
 
 use super::describe_configs::secured;
 use super::sent_back;
-use crate::audited;
-use crate::audited::config_change_event;
+use crate::audited::{self, config_change_event};
 use crate::authorizer::with_a_record;
 use crate::handler::{Call, Handler, Reply};
 use chronik_core::ids::NodeId;
@@ -126,7 +125,7 @@ pub(crate) async fn apply<T: Send + 'static>(
         let cordoned = changes.iter().filter_map(NewCordons::of);
         records.extend(cordoned.filter_map(|cordons| known_disks.get(&cordons.node).cloned()));
         let changes_rights = names_super_users && !validate_only && reply.iter().any(|(_, outcome)| outcome.is_ok());
-        let decision = controller::keep_removed_records(image, Decision::new(records, (reply, changes)), now);
+        let decision = controller::soft_delete_removed_records(image, Decision::new(records, (reply, changes)), now);
         if changes_rights { with_a_record(image, decision) } else { decision }
     });
     let mut decided = decided.await.map(|(reply, changes)| {

@@ -35,12 +35,12 @@ impl Handler for ChronikBackupRequest {
         if !self.include_metadata {
             return Reply::Now(ChronikBackupResponse::default());
         }
-        Reply::in_turn(async move {
+        Reply::in_order(async move {
             let (broker, mut response) = (&call.broker, ChronikBackupResponse::default());
             // Read before the image, which then has all that earlier controllers have committed.
             response.is_latest = broker.is_controller();
             let image = broker.metadata.image();
-            response.mark = image.mark().to_bytes().into();
+            response.metadata_position = image.metadata_position().to_bytes().into();
             // It has megabytes in a large cluster.
             response.metadata = Secret(broker.runtime.blocking(move || image.to_backup()).await.into());
             response

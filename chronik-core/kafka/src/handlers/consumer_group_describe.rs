@@ -1,12 +1,11 @@
 //! ConsumerGroupDescribe (69): the state and members of consumer groups of the new protocol (KIP-848). Classic groups are reported as
 //! missing; clients then ask for them with DescribeGroups.
 
-use crate::authorized;
 use crate::coordination::{Refusal, describe};
 use crate::handler::{Call, Handler, Reply};
-use crate::resolve;
+use crate::{authorized, resolve};
 use chronik_core::group::consumer::state::ConsumerGroup;
-use chronik_core::group::roster::records::Partitions;
+use chronik_core::group::group_members::records::Partitions;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::security::Resource;

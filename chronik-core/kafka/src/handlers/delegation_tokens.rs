@@ -256,7 +256,7 @@ impl Handler for DescribeDelegationTokenRequest {
         record(&call, None, None);
         let runtime = call.broker.runtime.clone();
         // Each token needs a keyed hash, and there may be many.
-        Reply::in_turn(async move {
+        Reply::in_order(async move {
             let tokens = runtime.blocking(move || describe(&call, self.owners)).await;
             DescribeDelegationTokenResponse { tokens, ..Default::default() }
         })

@@ -71,7 +71,7 @@ async fn delete(requested: Vec<DeleteTopicState>, call: &Call) -> Vec<DeletableT
             };
             let decision =
                 decide_within(quota.as_ref(), &named, |named| controller::delete_topics(image, named), partitions);
-            if keeps { controller::keep_deleted_topics(image, decision, now) } else { decision }
+            if keeps { controller::soft_delete_topics(image, decision, now) } else { decision }
         })
     };
     let mut decided = propose(true).await;

@@ -29,7 +29,7 @@ impl Handler for DescribeGroupsRequest {
 fn describe(call: &Call, group_id: Str) -> DescribedGroup {
     let found = match if_any(call, coordinator(call, &group_id, Operation::Describe)) {
         Ok(Some(shard)) => {
-            shard.read(|groups| groups.group(&group_id).filter(|group| group.roster_type().is_none()).map(described))
+            shard.read(|groups| groups.group(&group_id).filter(|group| group.group_type().is_none()).map(described))
         }
         Ok(None) => None,
         Err(code) => return DescribedGroup { error_code: code.0, group_id, ..Default::default() },

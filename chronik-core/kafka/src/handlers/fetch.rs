@@ -160,7 +160,7 @@ impl Handler for FetchRequest {
             Ok(partitions) => partitions,
             Err(refused) => return Reply::Now(error_response(session_error(refused))),
         };
-        Reply::in_turn(async move {
+        Reply::in_order(async move {
             let reads = Reads::collect(&call, partitions, &parameters).await;
             audited::record(&call, reads.outcomes().map(|(target, outcome)| (target, outcome.code)));
             if let Some(quotas) = quotas {

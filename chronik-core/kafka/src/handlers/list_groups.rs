@@ -24,7 +24,7 @@ impl Handler for ListGroupsRequest {
             }
             shard.read(|coordinator| {
                 for (id, group) in coordinator.groups() {
-                    let (kind, protocol) = match group.roster_type() {
+                    let (kind, protocol) = match group.group_type() {
                         Some(group_type) => (group_type.name(), group_type.name()),
                         None => (CLASSIC, group.protocol_type.as_deref().unwrap_or_default()),
                     };

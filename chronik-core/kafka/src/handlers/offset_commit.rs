@@ -57,10 +57,10 @@ impl Handler for OffsetCommitRequest {
             other => other.code(),
         };
         match checked.commit(&call, &shard, commit, code) {
-            Err(whole) => Reply::Now(respond(self, |at, place| checked.code(at, place, whole))),
+            Err(whole) => Reply::Now(respond(self, |at, index| checked.code(at, index, whole))),
             Ok(answer) => Reply::later(async move {
                 let whole = stored(answer).await;
-                respond(self, |at, place| checked.code(at, place, whole))
+                respond(self, |at, index| checked.code(at, index, whole))
             }),
         }
     }
@@ -74,9 +74,9 @@ fn respond(request: OffsetCommitRequest, code: impl Fn(usize, usize) -> ErrorCod
             .partitions
             .iter()
             .enumerate()
-            .map(|(place, partition)| OffsetCommitResponsePartition {
+            .map(|(index, partition)| OffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
-                error_code: code(at, place).0,
+                error_code: code(at, index).0,
             })
             .collect(),
     });

@@ -26,7 +26,7 @@ impl Handler for OffsetDeleteRequest {
         let mut partitions = Vec::new();
         // For each partition without an error, its index in `partitions`. A partition that is named twice is passed on
         // once.
-        let mut places = Vec::new();
+        let mut indexes = Vec::new();
         let mut named = BTreeMap::new();
         for topic in &self.topics {
             for at in &topic.partitions {
@@ -36,7 +36,7 @@ impl Handler for OffsetDeleteRequest {
                     if which == partitions.len() {
                         partitions.push((topic.name.to_string(), at.partition_index));
                     }
-                    places.push(which);
+                    indexes.push(which);
                 }
                 codes.push(own);
             }
@@ -55,7 +55,7 @@ impl Handler for OffsetDeleteRequest {
                 return refused(whole);
             }
             let passed_on = codes.iter_mut().filter(|own| !own.is_error());
-            for (own, which) in passed_on.zip(places) {
+            for (own, which) in passed_on.zip(indexes) {
                 *own = each.get(which).copied().flatten().map_or(ErrorCode::NONE, |error| error.code());
             }
             let mut codes = codes.into_iter();

@@ -14,8 +14,8 @@ use crate::resolve;
 use chronik_cluster::groups::GroupShard;
 use chronik_core::group::Reply as GroupReply;
 use chronik_core::group::committed::Offsets;
-use chronik_core::group::kept_offsets::kept_id;
 use chronik_core::group::records::CommittedOffset;
+use chronik_core::group::soft_deleted_offsets::soft_deleted_id;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
@@ -196,7 +196,8 @@ fn all_topics<'a>(
     let mut topics = Vec::new();
     let is_shown = |name: &str| call.shows(Operation::Describe, Resource::Topic(name));
     // The offsets of a topic that was just restored may not have their name back yet.
-    let name_of = |stored: &'a str| kept_id(stored).map_or(Some(stored), |id| Some(&*image.topic_by_id(id)?.name));
+    let name_of =
+        |stored: &'a str| soft_deleted_id(stored).map_or(Some(stored), |id| Some(&*image.topic_by_id(id)?.name));
     let mut indexes = BTreeMap::<&str, BTreeSet<i32>>::new();
     for (name, partitions) in offsets.topics().filter_map(|(stored, partitions)| Some((name_of(stored)?, partitions))) {
         indexes.entry(name).or_default().extend(partitions.keys());

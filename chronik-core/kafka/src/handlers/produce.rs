@@ -27,25 +27,23 @@ use self::validated::{Checking, Unvalidated};
 use crate::answer::Close;
 use crate::broker::Broker;
 use crate::fetch_sessions::TopicRef;
-use crate::first_batches;
 use crate::handler::{Call, Handler, Reply};
-use crate::late_requests;
 use crate::recode::{self, AT_ONCE_BYTES, BatchCheck, BatchRequirements, Recode};
-use crate::resolve;
+use crate::{first_batches, late_requests, resolve};
 use chronik_core::batch::{CheckedBatch, Header, Rejection, Rules};
-use chronik_core::driver::{AppendError, Found, Placed};
+use chronik_core::driver::{AppendError, AppendInfo, Found};
 use chronik_core::metadata::{Topic, TopicConfig};
+use chronik_core::outlier::clock::Leeway;
 use chronik_core::partition::leader::Acks;
 use chronik_core::security::Operation;
 use chronik_core::time::{Now, Timestamp};
-use chronik_core::vitals::clock::Leeway;
 use chronik_core::wal::Refused;
 use chronik_proto_kafka::api::produce::*;
 use chronik_proto_kafka::{ErrorCode, Str, Uuid};
 use chronik_replicas::error_codes::KafkaError;
 use chronik_replicas::partitions::ack_latency::AckSampleSlot;
 use chronik_replicas::partitions::partition::{AckReceiver, AppendOptions};
-use chronik_replicas::partitions::{Partition, gathering};
+use chronik_replicas::partitions::{Partition, coalescing};
 use futures_util::FutureExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -122,20 +120,20 @@ struct Stored {
 }
 
 impl Stored {
-    fn new(partition: &Partition, header: &Header, placed: Placed, ack: Option<AckReceiver>) -> Self {
-        let log_append_time = match placed.found {
+    fn new(partition: &Partition, header: &Header, info: AppendInfo, ack: Option<AckReceiver>) -> Self {
+        let log_append_time = match info.found {
             _ if !header.attributes.is_log_append_time() => None,
             Found::New => Some(header.max_timestamp),
             // The log has the time of the original.
             Found::Duplicate | Found::Forgotten => {
-                partition.with_leader(|it| it.producers().time_of(header.producer_id, placed.base_offset)).flatten()
+                partition.with_leader(|it| it.producers().time_of(header.producer_id, info.base_offset)).flatten()
             }
         };
         Self {
-            base_offset: placed.base_offset.0,
+            base_offset: info.base_offset.0,
             log_append_time_ms: log_append_time.unwrap_or(Timestamp::NONE).0,
             log_start: partition.status().log_start.0,
-            has_offset: placed.found != Found::Forgotten,
+            has_offset: info.found != Found::Forgotten,
             ack,
         }
     }
@@ -319,7 +317,7 @@ fn check(request: &ProduceRequest, call: &Call, acks: Acks, now: Now, leeway: Le
                 Err(code) => Slot::Done(Err(PartitionError::bare(*code))),
             };
             if let Slot::Done(Err(refusal)) = &slot {
-                first_batches::note_refused_data(&call.broker, &wanted, partition, refusal.code);
+                first_batches::record_refused_data(&call.broker, &wanted, partition, refusal.code);
             }
             entries.push(Entry { topic: at, index: partition.index, slot });
         }
@@ -416,7 +414,7 @@ fn append(
     for (partition, bytes) in appended {
         // Without followers to wait for, the write may complete the request, and the response needs no future.
         if acks == Acks::All && partition.with_leader(|leader| leader.replicas().in_sync().len() > 1) == Some(true) {
-            gathering::write_soon(partition, bytes);
+            coalescing::write_soon(partition, bytes);
         } else {
             partition.write();
         }
@@ -454,8 +452,8 @@ fn try_append(
         );
     }
     match appended {
-        Ok((placed, ack)) => Some(match check_duplicate(broker, partition, header, placed.found) {
-            Ok(()) => Ok(Stored::new(partition, header, placed, ack)),
+        Ok((info, ack)) => Some(match check_duplicate(broker, partition, header, info.found) {
+            Ok(()) => Ok(Stored::new(partition, header, info, ack)),
             Err(error) => Err(refused(broker, partition, header, error)),
         }),
         Err(AppendError::Log(Refused::Busy)) => None,

@@ -3,8 +3,7 @@
 //! Acknowledgements take effect when the request arrives, and are answered when they are stored. Meanwhile the same request can
 //! acquire further records. [`crate::shares`] does the work.
 
-use crate::coordination::Refusal;
-use crate::coordination::{authorize, check_enabled};
+use crate::coordination::{Refusal, authorize, check_enabled};
 use crate::fetch_sessions::TopicRef;
 use crate::handler::{Call, Handler, Reply};
 use crate::nodes;
@@ -153,7 +152,7 @@ impl Handler for ShareFetchRequest {
                 });
             }
         };
-        let (image, logs) = (broker.metadata.image(), session.turns());
+        let (image, logs) = (broker.metadata.image(), session.fetch_order());
         // One event for each topic in the audit log. The fetch checks the right again whenever it reads.
         for topic in logs.topics() {
             let _ = resolve::authorized_topic(&call, &image, &TopicRef::Id(topic), Operation::Read);
@@ -172,7 +171,7 @@ impl Handler for ShareFetchRequest {
             max_bytes,
             deadline: broker.runtime.monotonic() + wait,
         };
-        Reply::in_turn(respond(call, wanted, added, acknowledged))
+        Reply::in_order(respond(call, wanted, added, acknowledged))
     }
 }
 

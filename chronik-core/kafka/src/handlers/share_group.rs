@@ -8,7 +8,7 @@ use crate::handler::{Call, Handler, Reply};
 use crate::own_requests::OwnRequests;
 use crate::shares::changes;
 use crate::{authorized, resolve};
-use chronik_core::group::roster::members::LEAVE;
+use chronik_core::group::group_members::members::LEAVE;
 use chronik_core::group::share::heartbeat::Heartbeat;
 use chronik_core::group::share::states::StateChanges;
 use chronik_core::group::share::{ShareGroup, assignor};

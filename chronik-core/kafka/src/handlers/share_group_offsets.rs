@@ -9,7 +9,7 @@ use crate::resolve;
 use crate::shares::changes::{carry_out, decided};
 use crate::shares::{check_group_id, states};
 use chronik_cluster::groups::GroupShard;
-use chronik_core::group::roster::records::Partitions;
+use chronik_core::group::group_members::records::Partitions;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::group_config::GroupType;
@@ -41,7 +41,7 @@ fn topic_id(call: &Call, image: &Image, name: &str, operation: Operation) -> Res
 
 impl Handler for DescribeShareGroupOffsetsRequest {
     fn handle(self, call: Call) -> Reply<DescribeShareGroupOffsetsResponse> {
-        Reply::in_turn(async move {
+        Reply::in_order(async move {
             let mut groups = Vec::new();
             for DescribeGroup { group_id, topics } in resolve::without_duplicates(self.groups, |it| it.group_id.clone())
             {

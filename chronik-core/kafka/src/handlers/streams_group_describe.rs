@@ -4,7 +4,7 @@ use super::streams_group_heartbeat::{endpoint, task_ids};
 use crate::coordination::{Refusal, describe};
 use crate::handler::{Call, Handler, Reply};
 use crate::{authorized, resolve};
-use chronik_core::group::roster::records::Partitions;
+use chronik_core::group::group_members::records::Partitions;
 use chronik_core::group::streams::records::{self, InternalTopic, Role, Tasks};
 use chronik_core::group::streams::{StreamsGroup, TaskOffsets, assignor};
 use chronik_core::metadata::Image;

@@ -6,9 +6,9 @@ use crate::coordination::{Refusal, authorize_topics, coordinator_of_heartbeat, t
 use crate::handler::{Call, Handler, Reply};
 use crate::internal_topics;
 use chronik_core::group::Reply as GroupReply;
+use chronik_core::group::group_members::members::LEAVE_FOR_A_WHILE;
+use chronik_core::group::group_members::records::Partitions;
 use chronik_core::group::limits::{ELEMENT_BYTES, FIELD_BYTES_MAX, SUBTOPOLOGY_ID_BYTES_MAX};
-use chronik_core::group::roster::members::LEAVE_FOR_A_WHILE;
-use chronik_core::group::roster::records::Partitions;
 use chronik_core::group::streams::TaskOffsets;
 use chronik_core::group::streams::heartbeat::{Answer, Heartbeat, StatusCode};
 use chronik_core::group::streams::records::{self, InternalTopic, Role, Tasks, in_role, with_roles};

@@ -24,7 +24,7 @@ use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::txn_offset_commit::*;
 use chronik_replicas::error_codes::KafkaError;
 use chronik_replicas::partitions::Partition;
-use chronik_replicas::partitions::partition::turns::{Turn, TurnError};
+use chronik_replicas::partitions::partition::append_queue::{AppendPermit, PermitError};
 use std::sync::Arc;
 
 const TOPIC_IDS_SINCE: i16 = 6;
@@ -62,14 +62,15 @@ impl Handler for TxnOffsetCommitRequest {
         });
         let mut checked = CheckedOffsets::new(&call, topics);
         if checked.offsets.is_empty() {
-            return Reply::Now(respond(self, version, |at, place| checked.code(at, place, ErrorCode::NONE)));
+            return Reply::Now(respond(self, version, |at, index| checked.code(at, index, ErrorCode::NONE)));
         }
         let partition = shard.partition().clone();
         let Identity { producer: id, epoch } = producer;
-        let turn = partition.turn(Unverified { producer: id, epoch, sequence: -1, enlists: version >= ENLISTS_SINCE });
+        let permit =
+            partition.permit(Unverified { producer: id, epoch, sequence: -1, enlists: version >= ENLISTS_SINCE });
         Reply::later(async move {
-            let whole = commit(&call, &self, &partition, turn, &mut checked).await.err().unwrap_or_default();
-            respond(self, version, |at, place| checked.code(at, place, whole))
+            let whole = commit(&call, &self, &partition, permit, &mut checked).await.err().unwrap_or_default();
+            respond(self, version, |at, index| checked.code(at, index, whole))
         })
     }
 }
@@ -79,13 +80,13 @@ async fn commit(
     call: &Call,
     request: &TxnOffsetCommitRequest,
     partition: &Arc<Partition>,
-    mut turn: Option<Turn>,
+    mut permit: Option<AppendPermit>,
     checked: &mut CheckedOffsets,
 ) -> Result<(), ErrorCode> {
     let producer = identity(request.producer_id, request.producer_epoch);
-    let verified = match &mut turn {
+    let verified = match &mut permit {
         None => None,
-        Some(turn) => {
+        Some(permit) => {
             let asked = PartitionsOfTransaction {
                 id: request.transactional_id.clone(),
                 producer,
@@ -93,10 +94,10 @@ async fn commit(
                 enlists: call.version() >= ENLISTS_SINCE,
                 knows_abortable: call.version() >= ABORTABLE_SINCE,
             };
-            let ready = turn.ready(|| call.broker.transactions.adder().confirm_one(asked)).await;
+            let ready = permit.ready(|| call.broker.transactions.adder().confirm_one(asked)).await;
             ready.map_err(|error| match error {
-                TurnError::Append(error) => coordinator_code(error.code()),
-                TurnError::NotVerified(code) => coordinator_code(code),
+                PermitError::Append(error) => coordinator_code(error.code()),
+                PermitError::NotVerified(code) => coordinator_code(code),
             })?
         }
     };
@@ -124,7 +125,7 @@ async fn commit(
     let answer = checked.commit(call, &shard, commit, code);
     drop(shard);
     // The records are appended, so the producer's next request can continue.
-    drop(turn);
+    drop(permit);
     match stored(answer?).await {
         ErrorCode::NONE => Ok(()),
         code => Err(code),
@@ -160,9 +161,9 @@ fn respond(
             .partitions
             .iter()
             .enumerate()
-            .map(|(place, partition)| TxnOffsetCommitResponsePartition {
+            .map(|(index, partition)| TxnOffsetCommitResponsePartition {
                 partition_index: partition.partition_index,
-                error_code: known(code(at, place)).0,
+                error_code: known(code(at, index)).0,
             })
             .collect(),
     });

@@ -4,7 +4,7 @@ use super::handlers::of_topic;
 use super::{Outcome, invalid};
 use crate::handler::Call;
 use chronik_core::ids::LogId;
-use chronik_runtime::metrics::CompactionObstacle;
+use chronik_runtime::metrics::CompactionBlocker;
 use chronik_wire::operations::DescribeCompaction;
 use chronik_wire::operations::reports::{Compaction, UncompactedLog};
 
@@ -22,15 +22,15 @@ pub(super) async fn describe(
         rules.ok_or_else(|| invalid(format!("topic {name} is not compacted: set cleanup.policy=compact first")))?;
     let mut unfinished = Vec::new();
     for log in logs {
-        let mut note = |cause: Option<&str>, is_blocked| {
+        let mut record = |cause: Option<&str>, is_blocked| {
             unfinished.push(UncompactedLog { partition: log.partition, cause: cause.map(str::to_owned), is_blocked });
         };
         let Some(partition) = broker.partitions.get(log.topic, log.partition).filter(|it| !it.has_failed()) else {
-            note(Some("the log is not open. `chronik cluster status` shows whether it has failed"), false);
+            record(Some("the log is not open. `chronik cluster status` shows whether it has failed"), false);
             continue;
         };
         if !rules.is_supported {
-            note(Some("its storage engine cannot compact"), true);
+            record(Some("its storage engine cannot compact"), true);
             continue;
         }
         let progress = partition.compacted(partition.truncations()).await.ok().flatten();
@@ -38,15 +38,15 @@ pub(super) async fn describe(
             continue;
         }
         let status = partition.status();
-        match broker.compactions.sample(log, broker.runtime.monotonic()).and_then(|sample| sample.obstacle) {
-            Some(CompactionObstacle::UnreadableBatch) => {
-                note(Some("a batch cannot be read. The node's log names it"), true);
+        match broker.compactions.sample(log, broker.runtime.monotonic()).and_then(|sample| sample.blocker) {
+            Some(CompactionBlocker::UnreadableBatch) => {
+                record(Some("a batch cannot be read. The node's log names it"), true);
             }
-            Some(CompactionObstacle::Storage) => {
-                note(Some("the disk is full, or it or the storage engine fails. It is retried each minute"), false)
+            Some(CompactionBlocker::Storage) => {
+                record(Some("the disk is full, or it or the storage engine fails. It is retried each minute"), false)
             }
-            _ if status.last_stable_offset < status.high_watermark => note(Some("a transaction is open"), false),
-            _ => note(None, false),
+            _ if status.last_stable_offset < status.high_watermark => record(Some("a transaction is open"), false),
+            _ => record(None, false),
         }
     }
     Ok(Compaction { request: rules.request, unfinished })

@@ -20,9 +20,9 @@ impl Broker {
     pub fn describe_disks(&self) -> Vec<Disk> {
         let moves = self.disks.moves();
         let all = self.disks.report();
-        let describe = |(place, disk): (usize, &DiskReport)| {
+        let describe = |(index, disk): (usize, &DiskReport)| {
             let leaving = Vec::from_iter(moves.iter().filter(|it| it.from == disk.path));
-            let same = all[..place].iter().find(|it| it.file_system.is_some() && it.file_system == disk.file_system);
+            let same = all[..index].iter().find(|it| it.file_system.is_some() && it.file_system == disk.file_system);
             Disk {
                 node: self.node.0,
                 path: disk.path.clone(),
@@ -41,7 +41,7 @@ impl Broker {
                 free_bytes: disk.free_bytes,
                 same_file_system_as: same.map(|it| it.path.clone()),
                 replicas: disk.replicas.len(),
-                kept: disk.kept,
+                kept: disk.soft_deleted,
                 log_bytes: disk.log_bytes,
                 left_to_drain: disk.left_to_drain,
                 moves_in: moves.iter().filter(|it| it.to == disk.path).count(),
@@ -58,7 +58,7 @@ impl Broker {
     pub(crate) fn disk_facts(&self) -> Vec<DiskFacts> {
         let mut all = self.disks.report();
         if let [only] = &mut all[..] {
-            if only.lack.as_ref().is_none_or(|lack| *lack == Lack::Room) {
+            if only.lack.as_ref().is_none_or(|lack| *lack == Lack::Space) {
                 return Vec::new();
             }
             only.is_full = false;
@@ -100,7 +100,7 @@ pub(super) async fn describe(call: Call, _: DescribeDisks) -> Outcome<NodeDisks>
     let mut refill_waits = call.broker.disks.why_refill_waits();
     let shows = |topic: &str| call.shows(Operation::Describe, Resource::Topic(topic));
     let image = call.broker.metadata.image();
-    if !image.topics().chain(image.kept_topics()).all(|topic| shows(&topic.name)) {
+    if !image.topics().chain(image.soft_deleted_topics()).all(|topic| shows(&topic.name)) {
         for why in disks.iter_mut().flat_map(|disk| &mut disk.stuck).chain(&mut refill_waits) {
             *why = "a replica waits. The reason needs the right Describe on all topics".into();
         }

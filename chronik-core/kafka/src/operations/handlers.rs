@@ -21,9 +21,8 @@ use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
 use chronik_replicas::error_codes::{KafkaError, with_message};
 use chronik_runtime::metrics::{ShareSample, shares};
-use chronik_wire::operations::CompleteTransaction;
-use chronik_wire::operations::repair::{Offer, Position, SpareOffer, Step};
-use chronik_wire::operations::*;
+use chronik_wire::operations::repair::{Offer, Position, StaleCopyOffer, Step};
+use chronik_wire::operations::{CompleteTransaction, *};
 use std::convert::Infallible;
 use std::time::Duration;
 
@@ -33,7 +32,7 @@ impl Default for Operations {
         all.serve(compact);
         all.serve(super::compaction::describe);
         all.serve(restart_shadow);
-        all.serve(second_logs);
+        all.serve(future_logs);
         all.serve(|call, IsController {}| async move { Ok(answers_for_controller(&call)) });
         all.serve(undo::list_kept);
         all.serve(undo::run);
@@ -138,8 +137,8 @@ async fn restart_shadow(call: Call, RestartShadow { topic, kills }: RestartShado
     set(call, Some(topic), SHADOW, Some(shadow.to_string())).await
 }
 
-pub(super) async fn second_logs(call: Call, request: DescribeSecondLogs) -> Outcome<reports::SecondLogs> {
-    of_topic(&call, &request.topic, |topic| call.broker.partitions.describe_second_logs(topic.id))
+pub(super) async fn future_logs(call: Call, request: DescribeSecondLogs) -> Outcome<reports::SecondLogs> {
+    of_topic(&call, &request.topic, |topic| call.broker.partitions.describe_future_logs(topic.id))
 }
 
 pub(super) async fn remote(call: Call, _: DescribeRemote) -> Outcome<reports::Remote> {
@@ -165,8 +164,9 @@ async fn read_copy(call: Call, request: ReadCopy) -> Outcome<Offer> {
     offer.map_err(|why| with_message(ErrorCode::KAFKA_STORAGE_ERROR, with_causes(&why)))
 }
 
-async fn read_spare(call: Call, request: ReadSpare) -> Outcome<SpareOffer> {
-    let offer = repair::sources::offer_spare(&call.broker.repairs, &request, repair::sources::RECORDS_BYTES_MAX).await;
+async fn read_spare(call: Call, request: ReadSpare) -> Outcome<StaleCopyOffer> {
+    let offer =
+        repair::sources::offer_stale_copy(&call.broker.repairs, &request, repair::sources::RECORDS_BYTES_MAX).await;
     offer.map_err(|why| with_message(ErrorCode::KAFKA_STORAGE_ERROR, with_causes(&why)))
 }
 

@@ -24,7 +24,7 @@ use chronik_proto_kafka::{Decoder, ErrorCode, Request, decode_request, decode_re
 use chronik_replicas::error_codes::{CodeAndMessage, with_message};
 use chronik_runtime::lock;
 use chronik_wire::operations::{BeginRestore, ChangeMirrors, CreateMirrors, ReportMirrors, StoreSourceEpochs};
-use chronik_wire::operations::{DescribeLoss, Operation, Place, Right, Schemas, StoreMirroredSettings};
+use chronik_wire::operations::{DescribeLoss, Operation, Right, Route, Schemas, StoreMirroredSettings};
 use futures_util::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -54,7 +54,7 @@ pub type Outcome<T> = Result<T, CodeAndMessage>;
 type JsonHandler = Arc<dyn Fn(Call, Bytes) -> BoxFuture<'static, Outcome<Vec<u8>>> + Send + Sync>;
 
 /// The handlers, by the names of their operations. The lock lets the server add some after the broker is built.
-pub struct Operations(Mutex<BTreeMap<&'static str, (Place, JsonHandler)>>);
+pub struct Operations(Mutex<BTreeMap<&'static str, (Route, JsonHandler)>>);
 
 impl Operations {
     /// Adds a handler. It is only called for clients that have the rights. It must not own the broker, which owns it.
@@ -68,10 +68,10 @@ impl Operations {
             let begun = serde_json::from_slice(&json).map_err(malformed).and_then(|it| begin(call, it, &handler));
             Box::pin(async move { serde_json::to_vec(&begun?.await?).map_err(|why| invalid(why.to_string())) })
         };
-        lock(&self.0).insert(O::NAME, (O::PLACE, Arc::new(with_json)));
+        lock(&self.0).insert(O::NAME, (O::ROUTE, Arc::new(with_json)));
     }
 
-    fn find(&self, name: &str) -> Option<(Place, JsonHandler)> {
+    fn find(&self, name: &str) -> Option<(Route, JsonHandler)> {
         lock(&self.0).get(name).cloned()
     }
 }
@@ -97,9 +97,9 @@ fn begin<O: Operation, F>(call: Call, request: O, handler: impl Fn(Call, O) -> F
 
 /// Whether this is an operation that a node forwards to the controller.
 pub(super) fn is_forwarded(broker: &Broker, key: i16, body: &Decoder) -> bool {
-    let place =
+    let route =
         || Some(broker.operations.find(&decode_request::<ChronikOperationRequest>(&mut body.clone(), 0).ok()?.name)?.0);
-    key == ChronikOperationRequest::KEY && place() == Some(Place::Controller)
+    key == ChronikOperationRequest::KEY && route() == Some(Route::Controller)
 }
 
 impl Handler for ChronikOperationRequest {

@@ -11,7 +11,7 @@ use crate::own_requests::OwnRequests;
 use crate::resolve;
 use chronik_core::batch::{Batch, Builder, HEADER_BYTES, RecordOut};
 use chronik_core::metadata::controller::NewTopic;
-use chronik_core::metadata::dead_letters::{Hindrance, LETTERS, TAKES_LETTERS};
+use chronik_core::metadata::dead_letters::{Blocker, LETTERS, TAKES_LETTERS};
 use chronik_core::metadata::group_config::ShareGroupConfig;
 use chronik_core::metadata::{Image, Topic};
 use chronik_core::problems::queues::LetterLoss;
@@ -85,10 +85,10 @@ pub(super) async fn run(led: &Led, own: &OwnRequests) -> Infallible {
 /// The dead-letter topic, if the group may write to it. Otherwise waits until the reason changes, and returns `None`.
 async fn find_topic(led: &Led, own: &OwnRequests, name: &str) -> Result<Option<Arc<Topic>>, String> {
     let (broker, settings, group) = (&own.broker, &own.broker.config.groups.share, &led.key.group);
-    let hindrance_in = |image: &Image| {
-        Hindrance::all(name, image.topic(name).map(|topic| &**topic), &settings.dead_letter_prefix).next()
+    let blocker_in = |image: &Image| {
+        Blocker::all(name, image.topic(name).map(|topic| &**topic), &settings.dead_letter_prefix).next()
     };
-    if settings.create_dead_letter_topics && hindrance_in(&broker.metadata.image()) == Some(Hindrance::Missing) {
+    if settings.create_dead_letter_topics && blocker_in(&broker.metadata.image()) == Some(Blocker::Missing) {
         let configs = vec![(TAKES_LETTERS.to_owned(), Some("true".to_owned()))];
         let failed = broker.creation.create(vec![NewTopic { configs, ..NewTopic::with_defaults(name) }]).await;
         if let Some((_, code)) = failed.first() {
@@ -98,15 +98,15 @@ async fn find_topic(led: &Led, own: &OwnRequests, name: &str) -> Result<Option<A
             return Err(format!("{name} is being created"));
         }
     }
-    let hindrance = {
+    let blocker = {
         let image = broker.metadata.image();
-        let Some(hindrance) = hindrance_in(&image) else { return Ok(image.topic(name).cloned()) };
-        hindrance
+        let Some(blocker) = blocker_in(&image) else { return Ok(image.topic(name).cloned()) };
+        blocker
     };
     let (topic, partition) = (led.replica.topic(), led.replica.index());
-    tracing::warn!(group, topic, partition, "the dead-letter topic {name} {}", hindrance.text(name));
+    tracing::warn!(group, topic, partition, "the dead-letter topic {name} {}", blocker.text(name));
     let has_changed = |image: &Arc<Image>| {
-        hindrance_in(image) != Some(hindrance) || image.share_group_config(group).dead_letter_topic != name
+        blocker_in(image) != Some(blocker) || image.share_group_config(group).dead_letter_topic != name
     };
     let is_running = broker.metadata.subscribe().wait_for(has_changed).await.is_ok();
     if is_running { Ok(None) } else { Err("the node stops".to_owned()) }
@@ -188,7 +188,7 @@ fn report(led: &Led, own: &OwnRequests, lost: &[(i64, LetterLoss)], refusal: Opt
         let why = refusal.unwrap_or(loss.text());
         tracing::warn!(group, topic, partition, offset, "failed records get no complete dead letters: {why}");
     }
-    broker.shares.losses.note_letters(&broker.metadata.image(), &led.key, lost, broker.runtime.monotonic());
+    broker.shares.losses.record_letters(&broker.metadata.image(), &led.key, lost, broker.runtime.monotonic());
 }
 
 #[derive(Clone, Copy)]

@@ -21,7 +21,7 @@ pub(super) struct Due {
     of: Weak<BTreeSet<LogId>>,
     logs: Vec<LogId>,
     /// Indexes in `logs`. These are also the keys of the watch.
-    places: BTreeSet<usize>,
+    indexes: BTreeSet<usize>,
     pub watch: Arc<Watch>,
     /// With what and when all partitions were last read.
     read_all: Option<(View, Arc<ShareGroupConfig>, Monotonic)>,
@@ -33,7 +33,7 @@ impl Due {
         earlier.filter(|earlier| earlier.of.as_ptr() == Arc::as_ptr(partitions)).unwrap_or_else(|| Self {
             of: Arc::downgrade(partitions),
             logs: partitions.iter().copied().collect(),
-            places: BTreeSet::new(),
+            indexes: BTreeSet::new(),
             watch: Arc::default(),
             read_all: None,
         })
@@ -47,23 +47,23 @@ impl Due {
         now: Monotonic,
         first: LogId,
     ) -> Vec<(usize, LogId)> {
-        self.places.extend(self.watch.take().into_iter().map(|key| key as usize));
+        self.indexes.extend(self.watch.take().into_iter().map(|key| key as usize));
         self.read_all
             .take_if(|(seen, with, at)| *seen != view || !Arc::ptr_eq(with, config) || now >= *at + READ_ALL_EVERY);
         if self.read_all.is_none() {
-            self.places = (0..self.logs.len()).collect();
+            self.indexes = (0..self.logs.len()).collect();
             self.read_all = Some((view, config.clone(), now));
         }
         let first = self.logs.partition_point(|log| *log < first);
-        self.places.range(first..).chain(self.places.range(..first)).map(|&place| (place, self.logs[place])).collect()
+        self.indexes.range(first..).chain(self.indexes.range(..first)).map(|&index| (index, self.logs[index])).collect()
     }
 
     /// Must precede the read of the watched state, so that no change is missed.
-    pub fn watch(&self, place: usize, watchers: &Watchers) {
-        watchers.watch(&self.watch, place as u64, watchers.seen());
+    pub fn watch(&self, index: usize, watchers: &Watchers) {
+        watchers.watch(&self.watch, index as u64, watchers.seen());
     }
 
-    pub fn set_idle(&mut self, place: usize) {
-        self.places.remove(&place);
+    pub(crate) fn set_idle(&mut self, index: usize) {
+        self.indexes.remove(&index);
     }
 }

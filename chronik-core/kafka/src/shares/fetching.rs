@@ -7,7 +7,7 @@
 
 use super::due::Due;
 use super::partition::Led;
-use super::sessions::{Session, Turns};
+use super::sessions::{FetchOrder, Session};
 use super::{delayed, gaps};
 use crate::fetch_sessions::{TopicRef, View};
 use crate::handler::Call;
@@ -38,7 +38,7 @@ pub struct Wanted {
     pub group: Str,
     pub session: Arc<Session>,
     pub config: Arc<ShareGroupConfig>,
-    pub logs: Turns,
+    pub logs: FetchOrder,
     pub max_records: i64,
     /// Whether `max_records` also applies within a batch.
     pub is_exact: bool,
@@ -73,7 +73,7 @@ struct Read {
 
 /// What is left of the limits of a fetch.
 #[derive(Clone, Copy)]
-struct Room {
+struct FetchBudget {
     records: i64,
     bytes: usize,
     is_first: bool,
@@ -92,15 +92,15 @@ async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogI
     let runtime = &call.broker.runtime;
     loop {
         let (mut results, mut reads) = (BTreeMap::new(), Vec::new());
-        let mut room = Room { records: wanted.max_records, bytes: wanted.max_bytes, is_first: true };
+        let mut budget = FetchBudget { records: wanted.max_records, bytes: wanted.max_bytes, is_first: true };
         let view = View::of(call, wanted.config.read_committed, String::new());
         let seen = view.metadata;
-        for (place, log) in due.select(view, &wanted.config, runtime.monotonic(), wanted.logs.first) {
-            match read(call, wanted, log, room, due, place).await {
+        for (index, log) in due.select(view, &wanted.config, runtime.monotonic(), wanted.logs.first) {
+            match read(call, wanted, log, budget, due, index).await {
                 Ok(Some(read)) => {
                     let (records, bytes) =
-                        (room.records - read.available, room.bytes.saturating_sub(read.batches.records.len()));
-                    room = Room { records, bytes, is_first: false };
+                        (budget.records - read.available, budget.bytes.saturating_sub(read.batches.records.len()));
+                    budget = FetchBudget { records, bytes, is_first: false };
                     reads.push(read);
                 }
                 Ok(None) => {}
@@ -112,7 +112,8 @@ async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogI
             || runtime.monotonic() >= wanted.deadline
             || !call.broker.partitions.may_fetches_wait();
         let bytes: usize = reads.iter().map(|read| read.batches.records.len()).sum();
-        let is_enough = bytes >= wanted.min_bytes.max(1) || room.records <= 0 || reads.iter().any(|read| read.has_more);
+        let is_enough =
+            bytes >= wanted.min_bytes.max(1) || budget.records <= 0 || reads.iter().any(|read| read.has_more);
         if !is_due && !is_enough {
             // A waiting fetch must not hold memory.
             drop(reads);
@@ -169,7 +170,7 @@ fn acquire(
         left -= acquired.iter().map(|it| it.offsets.end - it.offsets.start).sum::<i64>();
         (!acquired.is_empty()).then(|| {
             if std::mem::take(&mut is_first) {
-                session.end_turn(led.key.log);
+                session.move_to_end(led.key.log);
             }
             led.replica.fetched(records.len());
             (led.key.log, Ok(Fetched { records, acquired }))
@@ -182,41 +183,41 @@ async fn read(
     call: &Call,
     wanted: &Wanted,
     log: LogId,
-    room: Room,
+    budget: FetchBudget,
     due: &mut Due,
-    place: usize,
+    index: usize,
 ) -> Result<Option<Read>, ErrorCode> {
     let (broker, image) = (&call.broker, call.broker.metadata.image());
     let may_read = |name: &str| call.shows(Operation::Read, Resource::Topic(name));
     let topic = resolve::topic_if(&image, &TopicRef::Id(log.topic), may_read)?;
     resolve::check_readable(topic)?;
     let replica = resolve::replica(broker, topic, log.partition)?;
-    due.watch(place, &replica.watchers);
+    due.watch(index, &replica.watchers);
     let status = replica.status();
     if !status.leads {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let led = broker.shares.open(call, &wanted.group, &replica, status.epoch)?;
     let readable = status.readable_end(wanted.config.read_committed);
-    due.watch(place, &led.watchers);
+    due.watch(index, &led.watchers);
     // A pause also applies to a fetch that has begun before it.
     let (now, waits) = (broker.runtime.monotonic(), wanted.session.config(&image, &wanted.group).limits.waits);
     let mut lost = 0;
-    let planned = led.plan_watched(now, |records, has_room| {
+    let planned = led.plan_watched(now, |records, has_budget| {
         lost = records.skip_deleted(status.log_start.0);
         records.advance(now, waits);
-        records.note_end(status.high_watermark.0, now);
+        records.record_log_end(status.high_watermark.0, now);
         // Whatever budget the fetch and the node have. A closed replica reports no change.
         if records.next(readable.0, 1, &wanted.config.limits).is_none() && !replica.is_closed() {
-            due.set_idle(place);
+            due.set_idle(index);
             return None;
         }
-        let end = if has_room { readable.0 } else { readable.0.min(records.end()) };
-        let (available, next) = records.next(end, room.records, &wanted.config.limits)?;
+        let end = if has_budget { readable.0 } else { readable.0.min(records.end()) };
+        let (available, next) = records.next(end, budget.records, &wanted.config.limits)?;
         Some((available, next.start >= records.end(), next))
     });
     if lost > 0 {
-        broker.shares.losses.note(&image, &wanted.group, log.topic, lost, now);
+        broker.shares.losses.record(&image, &wanted.group, log.topic, lost, now);
         tracing::warn!(
             group = led.key.group,
             topic = replica.topic(),
@@ -226,15 +227,17 @@ async fn read(
             "records were deleted while they waited for a retry, and get no dead letters; raise the topic's retention"
         );
     }
-    let Some((available, is_new, next)) = planned.filter(|_| room.is_first || room.bytes > 0) else { return Ok(None) };
+    let Some((available, is_new, next)) = planned.filter(|_| budget.is_first || budget.bytes > 0) else {
+        return Ok(None);
+    };
     let may_use_files = is_new && !topic.config.cleanup_policy.compact && !led.is_compacted.load(Ordering::Relaxed);
-    let (from, max_bytes) = (Offset(next.start), room.bytes.min(PARTITION_BYTES_MAX));
-    let within = ReadRange { from, upto: Offset(next.end), max_bytes, min_one: room.is_first };
+    let (from, max_bytes) = (Offset(next.start), budget.bytes.min(PARTITION_BYTES_MAX));
+    let within = ReadRange { from, upto: Offset(next.end), max_bytes, min_one: budget.is_first };
     // If no batch ends within the wanted records, the one that has the first of them is read.
     let one_batch = ReadRange { from, upto: readable, max_bytes: 0, min_one: true };
     for range in [within, one_batch] {
         let Some(mut batches) =
-            read_range(call, &led, range, room, &wanted.config, may_use_files, !waits.delay.is_zero()).await?
+            read_range(call, &led, range, budget, &wanted.config, may_use_files, !waits.delay.is_zero()).await?
         else {
             return Ok(None);
         };
@@ -249,7 +252,7 @@ async fn read(
         if !records.is_empty() {
             let count = usize::try_from(offsets.end - offsets.start).unwrap_or(1).max(1);
             led.record_bytes.store(records.len().div_ceil(count), Ordering::Relaxed);
-            let fits = room.is_first || records.len() <= room.bytes;
+            let fits = budget.is_first || records.len() <= budget.bytes;
             let available = available.min(offsets.end - from.0);
             let has_more = offsets.end < readable.0;
             // The gaps before it are not known.
@@ -265,7 +268,7 @@ async fn read_range(
     call: &Call,
     led: &Led,
     range: ReadRange,
-    room: Room,
+    budget: FetchBudget,
     config: &ShareGroupConfig,
     may_use_files: bool,
     has_delay: bool,
@@ -283,8 +286,8 @@ async fn read_range(
         return Ok(Some(Batches { records: sent_from_files(chunk.parts), offsets, gaps: Vec::new() }));
     }
     // A fetch waits for memory only while it holds none.
-    let (memory, bytes) = (&call.broker.answer_memory, room.bytes.min(PARTITION_BYTES_MAX));
-    let Some(permit) = (if room.is_first { memory.take(bytes).await } else { memory.try_take(bytes) }) else {
+    let (memory, bytes) = (&call.broker.answer_memory, budget.bytes.min(PARTITION_BYTES_MAX));
+    let Some(permit) = (if budget.is_first { memory.take(bytes).await } else { memory.try_take(bytes) }) else {
         return Ok(None);
     };
     let (chunk, aborted) = match reading::read_for(call, replica, range, config.read_committed).await {

@@ -78,7 +78,7 @@ fn forget_ended_letters(all: &mut BTreeMap<(String, TopicId, LetterLoss), Letter
 
 impl Losses {
     /// Records the offsets of a share partition that have no complete letters.
-    pub fn note_letters(&self, image: &Image, key: &ShareKey, lost: &[(i64, LetterLoss)], now: Monotonic) {
+    pub(crate) fn record_letters(&self, image: &Image, key: &ShareKey, lost: &[(i64, LetterLoss)], now: Monotonic) {
         let (group, log) = (&key.group, key.log);
         let Some(topic) = image.topic_by_id(log.topic) else { return };
         let mut all = lock(&self.letters);
@@ -105,7 +105,7 @@ impl Losses {
         all.values().map(|it| it.lost.clone()).collect()
     }
 
-    pub fn note(&self, image: &Image, group: &str, topic: TopicId, records: u64, now: Monotonic) {
+    pub fn record(&self, image: &Image, group: &str, topic: TopicId, records: u64, now: Monotonic) {
         let Some(settings) = settings(image, group, topic) else { return };
         let key = (group.to_owned(), topic);
         let mut all = lock(&self.jobs);

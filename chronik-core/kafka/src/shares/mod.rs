@@ -39,7 +39,7 @@ use crate::own_requests::OwnRequests;
 use chronik_config::ShareGroups;
 use chronik_core::group::limits::SHARE_GROUP_ID_BYTES_MAX;
 use chronik_core::ids::{LeaderEpoch, LogId, TopicId};
-use chronik_core::metadata::dead_letters::Hindrance;
+use chronik_core::metadata::dead_letters::Blocker;
 use chronik_core::problems::queues::{DeletedJobs, LostLetters, MissingState, WaitingLetters};
 use chronik_core::share::coordinator::ShareKey;
 use chronik_core::share::partition::Counts;
@@ -58,7 +58,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGua
 const COUNTS_MAX: usize = 10_000;
 
 /// Refuses an id that is too long for a share group.
-pub fn check_group_id(group: &str) -> Result<(), Refusal> {
+pub(crate) fn check_group_id(group: &str) -> Result<(), Refusal> {
     if group.len() <= SHARE_GROUP_ID_BYTES_MAX {
         return Ok(());
     }
@@ -245,9 +245,9 @@ impl Shares {
         let (image, state) = (self.metadata.image(), self.read());
         let of = |(id, group): (&String, &Group)| {
             let name = Some(image.share_group_config(id).dead_letter_topic).filter(|name| !name.is_empty())?;
-            let hindrance = Hindrance::all(&name, image.topic(&name).map(|topic| &**topic), prefix).next()?;
+            let blocker = Blocker::all(&name, image.topic(&name).map(|topic| &**topic), prefix).next()?;
             let records: u64 = group.partitions.values().map(|running| running.led.unwritten_letters()).sum();
-            (records > 0).then(|| WaitingLetters::new(id, records, &name, hindrance))
+            (records > 0).then(|| WaitingLetters::new(id, records, &name, blocker))
         };
         state.groups.iter().filter_map(of).collect()
     }

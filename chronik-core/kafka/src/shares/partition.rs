@@ -157,7 +157,7 @@ impl Led {
     }
 
     /// Like [`Led::change`]. If that succeeds, the receiver gets the result of the write that includes it.
-    pub fn change_durably<E>(
+    pub(crate) fn change_durably<E>(
         &self,
         change: impl FnOnce(&mut SharePartition) -> Result<(), E>,
     ) -> Option<Result<oneshot::Receiver<ErrorCode>, E>> {
@@ -195,10 +195,10 @@ impl Led {
         if state.rests_since.is_some() {
             self.wake_task();
         }
-        let has_room = self.budget.records.load(Ordering::Relaxed) < self.budget.records_max;
+        let has_budget = self.budget.records.load(Ordering::Relaxed) < self.budget.records_max;
         let planned =
-            if state.delivers() { self.change_in(&mut state, |it| plan(it, has_room)).flatten() } else { None };
-        if !has_room {
+            if state.delivers() { self.change_in(&mut state, |it| plan(it, has_budget)).flatten() } else { None };
+        if !has_budget {
             tracing::warn!(
                 "share groups get no new records: their locks have reached groups.share.memory_bytes; raise it"
             );

@@ -79,12 +79,12 @@ impl Content {
 
 /// The partitions of a session, in the order in which a fetch reads them.
 #[derive(Default)]
-pub struct Turns {
+pub struct FetchOrder {
     partitions: Arc<BTreeSet<LogId>>,
     pub(super) first: LogId,
 }
 
-impl Turns {
+impl FetchOrder {
     pub fn iter(&self) -> impl Iterator<Item = &LogId> {
         self.partitions.range(self.first..).chain(self.partitions.range(..self.first))
     }
@@ -102,16 +102,16 @@ impl Turns {
 }
 
 impl Session {
-    pub fn turns(&self) -> Turns {
+    pub(crate) fn fetch_order(&self) -> FetchOrder {
         let content = lock(&self.content);
         // Otherwise workers that end after one fetch would all read the same partition.
         let any = || content.partitions.iter().nth(self.seed as usize % content.partitions.len().max(1)).copied();
-        Turns { partitions: content.partitions.clone(), first: content.first.or_else(any).unwrap_or_default() }
+        FetchOrder { partitions: content.partitions.clone(), first: content.first.or_else(any).unwrap_or_default() }
     }
 
-    pub(super) fn take_due(&self, turns: &Turns) -> Due {
+    pub(super) fn take_due(&self, fetch_order: &FetchOrder) -> Due {
         let earlier = lock(&self.content).due.take();
-        Due::new(&turns.partitions, earlier)
+        Due::new(&fetch_order.partitions, earlier)
     }
 
     pub(super) fn keep_due(&self, due: Due) {
@@ -120,7 +120,7 @@ impl Session {
 
     /// This partition was the first of a fetch that had records. The next fetch reads it last, so each partition is
     /// first at some time.
-    pub(super) fn end_turn(&self, log: LogId) {
+    pub(super) fn move_to_end(&self, log: LogId) {
         lock(&self.content).first = Some(LogId { partition: log.partition.saturating_add(1), ..log });
     }
 
@@ -178,7 +178,7 @@ impl Drop for ConnectionGuard {
 impl Shares {
     /// Checks the epoch of a request, and updates its session. After a request with [`CLOSE`], call [`Shares::close_session`].
     /// A session that exceeds a limit is closed: clients open a new one after that error.
-    pub fn continue_session(
+    pub(crate) fn continue_session(
         self: &Arc<Self>,
         call: &Call,
         image: &Image,
@@ -287,7 +287,7 @@ impl Shares {
     }
 
     /// Removes a session, and releases the records of its member.
-    pub fn close_session(&self, group: &str, session: &Arc<Session>) {
+    pub(crate) fn close_session(&self, group: &str, session: &Arc<Session>) {
         self.close_in(&mut self.write(), group, session);
     }
 

@@ -3,7 +3,7 @@
 use crate::handler::Handler;
 use crate::own_requests::OwnRequests;
 use crate::resolve::{by_topic, log_id};
-use chronik_core::group::roster::records::Partitions;
+use chronik_core::group::group_members::records::Partitions;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId};
 use chronik_core::share::coordinator::ShareKey;
 use chronik_core::share::state::{self, Delivery, ShareState};
@@ -26,7 +26,7 @@ pub const LATEST: i64 = -1;
 pub type Results<T> = BTreeMap<LogId, Result<T, ErrorCode>>;
 
 /// Whether another attempt may succeed. A coordinator may not know a new topic yet.
-pub fn is_temporary(code: ErrorCode) -> bool {
+pub(crate) fn is_temporary(code: ErrorCode) -> bool {
     matches!(
         code,
         ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -104,7 +104,7 @@ pub fn logs(partitions: &Partitions) -> Vec<LogId> {
         .collect()
 }
 
-pub fn batches_to_wire(batches: &[state::StateBatch]) -> Vec<StateBatch> {
+pub(crate) fn batches_to_wire(batches: &[state::StateBatch]) -> Vec<StateBatch> {
     let batch = |it: &state::StateBatch| StateBatch {
         first_offset: it.first,
         last_offset: it.last,
@@ -114,7 +114,7 @@ pub fn batches_to_wire(batches: &[state::StateBatch]) -> Vec<StateBatch> {
     batches.iter().map(batch).collect()
 }
 
-pub fn state_of_wire(start: i64, batches: &[StateBatch]) -> ShareState {
+pub(crate) fn state_of_wire(start: i64, batches: &[StateBatch]) -> ShareState {
     let batch = |it: &StateBatch| state::StateBatch {
         first: it.first_offset,
         last: it.last_offset,

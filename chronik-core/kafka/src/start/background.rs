@@ -4,19 +4,19 @@ use crate::authentication::{expiry, revocation};
 use crate::broker::Broker;
 use crate::undo;
 use chronik_cluster::quorum::controller_client::ControllerClient;
+use chronik_cluster::quorum::demotion_reasons::{OwnDemotionReasons, watch_free_space};
 use chronik_cluster::quorum::heartbeat::{HeartbeatTask, RegistrationError};
-use chronik_cluster::quorum::obstacles::{OwnObstacles, watch_room};
 use chronik_cluster::quorum::{alter_partition, log_ends};
 use chronik_cluster::remote::stream;
 use chronik_cluster::repair::{self, scrub};
 use chronik_cluster::transactions::resolving;
 use chronik_config::{Config, Engine};
+use chronik_core::free_space::FreeSpace;
 use chronik_core::ids::Offset;
-use chronik_core::metadata::obstacles::Obstacle;
+use chronik_core::metadata::demotion_reasons::DemotionReason;
 use chronik_core::metadata::requests::Request;
 use chronik_core::receive_buffers;
-use chronik_core::room::Room;
-use chronik_replicas::partitions::table::{kept, marking, reopening};
+use chronik_replicas::partitions::table::{identities, reopening, soft_deleted};
 use chronik_replicas::partitions::{compaction, maintenance, removed, watermarks};
 use chronik_runtime::TaskHandle;
 use std::sync::Arc;
@@ -53,16 +53,16 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
             let alone = it.cluster.is_none().then(|| it.metadata.clone());
             reopening::run(it.partitions.clone(), alone)
         }),
-        restarting(broker, "logs of deleted topics", |it| kept::run(it.partitions.clone())),
+        restarting(broker, "logs of deleted topics", |it| soft_deleted::run(it.partitions.clone())),
         restarting(broker, "removed records", |it| removed::run(it.partitions.clone())),
         restarting(broker, "quarantined logs", |it| {
-            chronik_replicas::partitions::remains::run(
+            chronik_replicas::partitions::quarantine::run(
                 it.partitions.clone(),
                 it.config.storage.segment.free_bytes_min.as_u64(),
             )
         }),
         restarting(broker, "logs that cannot be opened", |it| repair::unopened::run(it.repairs.clone())),
-        restarting(broker, "marking of logs", |it| marking::run(it.partitions.clone())),
+        restarting(broker, "marking of logs", |it| identities::run(it.partitions.clone())),
         restarting(broker, "undo", undo::task::run),
         restarting(broker, "retention of the file", undo::retention::run),
         restarting(broker, "transactions in deleted topics", undo::task::store_outcomes),
@@ -101,7 +101,11 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
     if let Some(balancing) = &broker.balancing {
         balancing.source.get_or_init(|| Arc::<Broker>::downgrade(broker));
         let measuring = balancing.clone();
-        tasks.push(broker.runtime.spawn_restarting("free space on the nodes", move || measuring.clone().measure_rooms()));
+        tasks.push(
+            broker
+                .runtime
+                .spawn_restarting("free space on the nodes", move || measuring.clone().measure_cluster_space()),
+        );
         let planning = balancing.clone();
         tasks.push(broker.runtime.spawn_restarting("balancing", move || planning.clone().run()));
     }
@@ -121,7 +125,7 @@ async fn tend_disks(broker: Arc<Broker>) {
         for request in broker.disks.work().await {
             let Some(cluster) = &broker.cluster else { break };
             let _is_repeated = cluster.controller_client.send(&request, GIVE_UP_TIMEOUT).await;
-            has_offered |= matches!(request, Request::OfferSpares(_));
+            has_offered |= matches!(request, Request::OfferStaleCopies(_));
         }
         if has_offered {
             broker.runtime.sleep(PROMOTE_AFTER).await;
@@ -158,8 +162,8 @@ pub(super) fn of_cluster_node(
     broker: &Arc<Broker>,
     heartbeats: HeartbeatTask,
     replaced: oneshot::Sender<RegistrationError>,
-    obstacles: Arc<OwnObstacles>,
-    no_room: Arc<Notify>,
+    demotion_reasons: Arc<OwnDemotionReasons>,
+    no_space: Arc<Notify>,
 ) -> Vec<TaskHandle> {
     let client = heartbeats.controller_client.clone();
     let epoch = heartbeats.broker_epoch;
@@ -167,10 +171,17 @@ pub(super) fn of_cluster_node(
         restarting(broker, "high watermarks", |it| watermarks::run(it.partitions.clone())),
         restarting(broker, "free space", move |it| {
             // After a panic, the next refused write reports a full disk again.
-            obstacles.set(Obstacle::NoRoom, None);
-            let (room, place) = room(&it.config);
+            demotion_reasons.set(DemotionReason::NoSpace, None);
+            let (free_space, full_message) = free_space(&it.config);
             let engines = it.partitions.engines().clone();
-            watch_room(it.runtime.clone(), no_room.clone(), engines, room, place, obstacles.clone())
+            watch_free_space(
+                it.runtime.clone(),
+                no_space.clone(),
+                engines,
+                free_space,
+                full_message,
+                demotion_reasons.clone(),
+            )
         }),
     ];
     if broker.remote.has_stream_store() {
@@ -203,16 +214,16 @@ async fn keep_sending(heartbeats: HeartbeatTask) -> RegistrationError {
 }
 
 /// The space for records according to the configuration, and a description for when there is none.
-fn room(config: &Config) -> (Room, String) {
-    let place = config.node.data_dir.display();
+fn free_space(config: &Config) -> (FreeSpace, String) {
+    let data_dir = config.node.data_dir.display();
     match &config.storage.engine {
         Engine::Segment => {
             let text = match config.further_disks().is_empty() {
-                true => format!("the disk with {place} is full"),
+                true => format!("the disk with {data_dir} is full"),
                 false => "all its disks are full".to_owned(),
             };
-            (Room::new(config.storage.segment.free_bytes_min.as_u64()), text)
+            (FreeSpace::new(config.storage.segment.free_bytes_min.as_u64()), text)
         }
-        other => (Room::new(0), format!("the storage engine {} has no room", other)),
+        other => (FreeSpace::new(0), format!("the storage engine {} has no room", other)),
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 /// Call it when the logs are open, and before clients are served. Fails if the metadata cannot be written.
-pub async fn skip_numbers(metadata: &MetadataLog, table: &PartitionTable) -> Result<(), String> {
+pub(crate) async fn skip_numbers(metadata: &MetadataLog, table: &PartitionTable) -> Result<(), String> {
     // An operator accepts an older data directory by moving the list of disks away.
     let is_suspected = table.engines().disk_state().is_some_and(|state| state.doubts_metadata);
     skip(metadata, table, is_suspected).await?;

@@ -19,15 +19,17 @@ use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::ErrorCode;
 use chronik_replicas::error_codes::{KafkaError, with_message};
 use chronik_runtime::audit::{self, Kind};
-use chronik_wire::operations::reports::{Kept, Text};
+use chronik_wire::operations::reports::{SoftDeleted, Text};
 use chronik_wire::operations::{ListKept, Undo};
 use std::convert::Infallible;
 
 /// Whether this is a deleted topic of a single broker that has no logs. The metadata keeps it until there is space to
 /// erase it.
-fn is_gone(broker: &Broker, kept: &Restorable<'_>) -> bool {
-    let mut logs = (0..).zip(&kept.topic.partitions).map(|(partition, _)| LogId { topic: kept.topic.id, partition });
-    kept.is_topic() && logs.all(|log| broker.partitions.kept.is_missing(log))
+fn is_gone(broker: &Broker, soft_deleted: &Restorable<'_>) -> bool {
+    let mut logs = (0..)
+        .zip(&soft_deleted.topic.partitions)
+        .map(|(partition, _)| LogId { topic: soft_deleted.topic.id, partition });
+    soft_deleted.is_topic() && logs.all(|log| broker.partitions.soft_deleted.is_missing(log))
 }
 
 /// Refuses a restore on a single broker that lacks logs of the topic. In a cluster, the controller knows of such logs.
@@ -37,26 +39,26 @@ fn check_logs(broker: &Broker, name: &str, command: &Command) -> Result<(), Undo
         return Ok(());
     }
     let image = broker.metadata.image();
-    let Some(topic) = image.kept_topic(*id).filter(|topic| *topic.name == *name) else { return Ok(()) };
+    let Some(topic) = image.soft_deleted_topic(*id).filter(|topic| *topic.name == *name) else { return Ok(()) };
     let logs = (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: *id, partition });
-    let lacking = logs.filter(|log| broker.partitions.lacks_kept_log(*log));
+    let lacking = logs.filter(|log| broker.partitions.lacks_soft_deleted_log(*log));
     let names = Vec::from_iter(lacking.map(|log| format!("{name}-{}", log.partition)));
     if names.is_empty() { Ok(()) } else { Err(UndoError::without_logs(&names)) }
 }
 
-pub(super) async fn list_kept(call: Call, _: ListKept) -> Outcome<Vec<Kept>> {
-    Ok(kept(&call, &call.broker.metadata.image()))
+pub(super) async fn list_kept(call: Call, _: ListKept) -> Outcome<Vec<SoftDeleted>> {
+    Ok(list_visible(&call, &call.broker.metadata.image()))
 }
 
-pub(super) fn kept(call: &Call, image: &Image) -> Vec<Kept> {
+pub(super) fn list_visible(call: &Call, image: &Image) -> Vec<SoftDeleted> {
     let mut all = restorable(&call.broker, image);
-    all.retain(|kept| call.shows(Operation::Describe, Resource::Topic(&kept.topic)));
+    all.retain(|it| call.shows(Operation::Describe, Resource::Topic(&it.topic)));
     all
 }
 
 /// What can be restored of all topics.
-pub fn restorable(broker: &Broker, image: &Image) -> Vec<Kept> {
-    let all = image.restorable().filter(|kept| !is_gone(broker, kept)).map(|kept| Kept {
+pub fn restorable(broker: &Broker, image: &Image) -> Vec<SoftDeleted> {
+    let all = image.restorable().filter(|kept| !is_gone(broker, kept)).map(|kept| SoftDeleted {
         topic: kept.topic.name.to_string(),
         id: resolve::uuid(kept.topic.id).to_string(),
         key: Text(kept.topic.id),

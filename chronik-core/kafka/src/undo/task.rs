@@ -6,11 +6,11 @@ use super::is_gone;
 use crate::broker::Broker;
 use crate::operations;
 use chronik_config::Engine;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
+use chronik_core::free_space;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::undo::{Command, Restorable};
 use chronik_core::metadata::{Image, controller};
-use chronik_core::room;
 use chronik_core::time::Monotonic;
 use chronik_core::wal::Refused;
 use chronik_replicas::metadata::ProposeError;
@@ -36,18 +36,20 @@ const TESTS_MAX: Duration = Duration::from_secs(30);
 
 /// Runs forever, on every node.
 pub async fn run(broker: Arc<Broker>) {
-    let mut has_kept = false;
+    let mut has_restorable = false;
     let mut freeing = BTreeMap::new();
     loop {
         hide(&broker).await;
         let image = broker.metadata.image();
-        let had_kept = std::mem::replace(&mut has_kept, image.restorable().next().is_some());
+        let had_restorable = std::mem::replace(&mut has_restorable, image.restorable().next().is_some());
         let mut pause = PAUSE_MAX;
-        if has_kept {
+        if has_restorable {
             let refused = refusing_engines(&broker, &image);
             // Refusals from before anything was soft-deleted may be old. If the lack of space lasts, clients repeat
             // their requests.
-            pause = make_room(&broker, &image, if had_kept { refused } else { BTreeSet::new() }, &mut freeing).await;
+            pause =
+                reclaim_space(&broker, &image, if had_restorable { refused } else { BTreeSet::new() }, &mut freeing)
+                    .await;
             erase_expired(&broker, &image).await;
             erase_missing(&broker, &image).await;
         } else {
@@ -55,7 +57,8 @@ pub async fn run(broker: Arc<Broker>) {
         }
         drop(image);
         broker.runtime.sleep(PAUSE_MIN).await;
-        let _is_due = broker.runtime.timeout(pause - PAUSE_MIN, broker.partitions.kept.changed.notified()).await;
+        let _is_due =
+            broker.runtime.timeout(pause - PAUSE_MIN, broker.partitions.soft_deleted.changed.notified()).await;
     }
 }
 
@@ -104,7 +107,7 @@ async fn delete_first(broker: &Broker, commands: Vec<(String, Command)>) {
     let mut trims = Vec::new();
     for (_, command) in commands {
         match command {
-            Command::Erase(id) => table.discard_kept(id).await,
+            Command::Erase(id) => table.discard_soft_deleted(id).await,
             Command::EraseRecords(id) => {
                 let of_topic = table.all().into_iter().filter(|partition| partition.id().topic == id);
                 trims.extend(of_topic.map(|partition| (partition.status().log_start, partition)));
@@ -124,7 +127,7 @@ async fn delete_first(broker: &Broker, commands: Vec<(String, Command)>) {
 
 async fn hide(broker: &Broker) {
     loop {
-        let (wanted, image) = (broker.partitions.kept.to_hide(HIDDEN_PER_REQUEST_MAX), broker.metadata.image());
+        let (wanted, image) = (broker.partitions.soft_deleted.to_hide(HIDDEN_PER_REQUEST_MAX), broker.metadata.image());
         let mut by_topic = BTreeMap::<TopicId, Vec<_>>::new();
         wanted.iter().for_each(|(log, hidden)| by_topic.entry(log.topic).or_default().push((log.partition, *hidden)));
         let command = |(id, hidden)| Some((image.topic_by_id(id)?.name.to_string(), Command::Hide(id, hidden)));
@@ -132,18 +135,19 @@ async fn hide(broker: &Broker) {
         if wanted.is_empty() || !commands.is_empty() && !send(broker, commands).await {
             return;
         }
-        broker.partitions.kept.hidden(&wanted);
+        broker.partitions.soft_deleted.hidden(&wanted);
     }
 }
 
 /// The storage engines, or their disks, that have refused records since the last call.
-fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<Place> {
+fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<LogLocation> {
     let listed = broker.partitions.totals().refusing.take().into_iter();
     let refusing = listed
         .filter_map(|id| broker.partitions.get(id.topic, id.partition))
         .filter(|partition| partition.take_refusal());
-    let place = |id: LogId| Some(broker.partitions.engines().place(id, &image.topic_by_id(id.topic)?.config.storage));
-    refusing.filter_map(|partition| place(partition.id())).collect()
+    let location =
+        |id: LogId| Some(broker.partitions.engines().location(id, &image.topic_by_id(id.topic)?.config.storage));
+    refusing.filter_map(|partition| location(partition.id())).collect()
 }
 
 /// Erases the oldest soft-deleted data of each storage engine that lacks space. Returns the time until the next check.
@@ -151,43 +155,45 @@ fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<Place> {
 /// Stale copies and quarantined logs are deleted first if they are redundant, and stay otherwise. `freeing` has the
 /// locations in which they are being checked, and since when. Topics with records in the object store are not erased.
 /// If they are deleted, the local copies of these records go first.
-async fn make_room(
+async fn reclaim_space(
     broker: &Broker,
     image: &Image,
-    refusing: BTreeSet<Place>,
-    freeing: &mut BTreeMap<Place, Monotonic>,
+    refusing: BTreeSet<LogLocation>,
+    freeing: &mut BTreeMap<LogLocation, Monotonic>,
 ) -> Duration {
     let (mut pause, mut erased, mut has_trimmed) = (PAUSE_MAX, Vec::new(), false);
-    for (engine, bytes) in broker.partitions.kept_bytes_by_place() {
+    for (engine, bytes) in broker.partitions.soft_deleted_bytes_by_location() {
         let mut needed = 0;
-        let mut kept: Vec<Restorable<'_>> =
-            image.restorable().filter(|kept| bytes.get(&kept.topic.id).is_some_and(|bytes| *bytes > 0)).collect();
+        let mut restorable: Vec<Restorable<'_>> = image
+            .restorable()
+            .filter(|restorable| bytes.get(&restorable.topic.id).is_some_and(|bytes| *bytes > 0))
+            .collect();
         if let Some((total, free)) = broker.partitions.engines().device_of(&engine) {
             let is_built_in = engine.engine() == Engine::Segment.word();
             let reserved = if is_built_in { broker.config.storage.segment.free_bytes_min.as_u64() } else { 0 };
-            let kept_bytes: u64 = kept.iter().map(|kept| bytes[&kept.topic.id]).sum();
+            let soft_deleted_bytes: u64 = restorable.iter().map(|restorable| bytes[&restorable.topic.id]).sum();
             // The rest is erased already, and about to be deleted.
-            let free = free.saturating_add(bytes.values().sum::<u64>() - kept_bytes);
-            needed = room::kept_bytes_to_erase(kept_bytes, (total, free), reserved);
-            let left = free.saturating_sub(room::free_bytes_needed(total, reserved));
+            let free = free.saturating_add(bytes.values().sum::<u64>() - soft_deleted_bytes);
+            needed = free_space::soft_deleted_bytes_to_erase(soft_deleted_bytes, (total, free), reserved);
+            let left = free.saturating_sub(free_space::free_bytes_needed(total, reserved));
             pause = pause.min(Duration::from_secs_f64(left as f64 / FILL_BYTES_PER_SECOND));
         }
         needed = needed.max(u64::from(refusing.contains(&engine)));
         // After the last deletion, the free space is measured once more.
         let now = broker.runtime.monotonic();
         let mut since = freeing.remove(&engine);
-        if needed > 0 && broker.disks.frees_room(&engine).await {
+        if needed > 0 && broker.disks.frees_space(&engine).await {
             freeing.insert(engine.clone(), *since.get_or_insert(now));
         }
         let awaits_tests = since.is_some_and(|since| now < since + TESTS_MAX);
-        if needed > 0 && (awaits_tests || trim_uploaded(broker, image, &kept).await) {
+        if needed > 0 && (awaits_tests || trim_uploaded(broker, image, &restorable).await) {
             has_trimmed = true;
             continue;
         }
-        kept.retain(|kept| !image.has_uploaded_records(kept.topic));
-        kept.sort_by_key(|kept| std::cmp::Reverse(kept.since));
+        restorable.retain(|restorable| !image.has_uploaded_records(restorable.topic));
+        restorable.sort_by_key(|restorable| std::cmp::Reverse(restorable.since));
         while needed > 0
-            && let Some(oldest) = kept.pop()
+            && let Some(oldest) = restorable.pop()
         {
             needed = needed.saturating_sub(bytes[&oldest.topic.id]);
             erased.push(oldest);
@@ -202,26 +208,27 @@ async fn make_room(
 }
 
 /// Removes the uploaded records from the logs of deleted topics. Returns whether that has freed space.
-async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) -> bool {
+async fn trim_uploaded(broker: &Broker, image: &Image, restorable: &[Restorable<'_>]) -> bool {
     let (began, mut in_vain, mut has_trimmed) = (broker.runtime.monotonic(), Duration::ZERO, false);
-    for topic in kept.iter().filter(|kept| kept.is_topic()).map(|kept| kept.topic) {
+    for topic in restorable.iter().filter(|restorable| restorable.is_topic()).map(|restorable| restorable.topic) {
         for (partition, state) in (0..).zip(&topic.partitions) {
             let log = LogId { topic: topic.id, partition };
             // The eligible replicas are those that a restore puts in sync.
             if let Some(pointer) = image.pointer(log).filter(|pointer| pointer.has_records())
                 && broker.remote.may_trim(&state.elr)
-                && let Some(local_start) = broker.partitions.start_of_kept(log).await
+                && let Some(local_start) = broker.partitions.start_of_soft_deleted(log).await
             {
                 let asked_at = broker.runtime.monotonic();
-                let (covered, outcome) = broker.remote.cover_deleted(log, &topic.name, &pointer, local_start).await;
+                let (redundant_end, outcome) =
+                    broker.remote.redundant_end_of_deleted(log, &topic.name, &pointer, local_start).await;
                 let now = broker.runtime.monotonic();
                 if outcome.is_err() {
                     in_vain += now.0.saturating_sub(asked_at.0);
                 }
-                has_trimmed |= if covered < pointer.floor() {
-                    broker.partitions.trim_kept_in_part(log, covered, outcome.is_err()).await
+                has_trimmed |= if redundant_end < pointer.floor() {
+                    broker.partitions.trim_soft_deleted_in_part(log, redundant_end, outcome.is_err()).await
                 } else {
-                    broker.partitions.trim_kept(log, covered).await
+                    broker.partitions.trim_soft_deleted(log, redundant_end).await
                 };
                 if in_vain >= TRIMS_MAX || has_trimmed && now >= began + TRIMS_MAX {
                     return has_trimmed;
@@ -233,12 +240,13 @@ async fn trim_uploaded(broker: &Broker, image: &Image, kept: &[Restorable<'_>]) 
 }
 
 /// Returns whether anything was erased.
-async fn erase(broker: &Broker, kept: &[Restorable<'_>], reason: &str) -> bool {
-    let commands = kept.iter().map(|kept| (kept.topic.name.to_string(), kept.erase())).collect();
-    let Some(first) = kept.first() else { return false };
+async fn erase(broker: &Broker, restorable: &[Restorable<'_>], reason: &str) -> bool {
+    let commands =
+        restorable.iter().map(|restorable| (restorable.topic.name.to_string(), restorable.erase())).collect();
+    let Some(first) = restorable.first() else { return false };
     let is_erased = send(broker, commands).await;
     if is_erased {
-        let (topic, others) = (&*first.topic.name, kept.len() - 1);
+        let (topic, others) = (&*first.topic.name, restorable.len() - 1);
         tracing::warn!(topic, others, "deleted topics or removed records cannot be restored any more: {reason}");
     }
     is_erased
@@ -246,7 +254,7 @@ async fn erase(broker: &Broker, kept: &[Restorable<'_>], reason: &str) -> bool {
 
 async fn erase_expired(broker: &Broker, image: &Image) {
     let now = broker.runtime.expiry_time();
-    if !broker.is_controller() || image.restorable().all(|kept| now < kept.until()) {
+    if !broker.is_controller() || image.restorable().all(|restorable| now < restorable.until()) {
         return;
     }
     match broker.metadata.propose_infallible::<_, Infallible>(move |image| controller::erase_expired(image, now)).await
@@ -261,6 +269,6 @@ async fn erase_expired(broker: &Broker, image: &Image) {
 
 /// Erases the deleted topics of a single broker that have no logs, as after a restart with the memory engine.
 async fn erase_missing(broker: &Broker, image: &Image) {
-    let gone: Vec<_> = image.restorable().filter(|kept| is_gone(broker, kept)).collect();
+    let gone: Vec<_> = image.restorable().filter(|restorable| is_gone(broker, restorable)).collect();
     erase(broker, &gone, "their logs are missing").await;
 }

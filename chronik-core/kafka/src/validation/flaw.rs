@@ -84,7 +84,7 @@ impl Flaw {
     }
 
     /// The cause for the broker's log. Of a payload it has only the outermost field, since the rest may quote the record.
-    pub fn for_log(&self, part: Part, topic: &str, rules: &SchemaRules) -> String {
+    pub(crate) fn for_log(&self, part: Part, topic: &str, rules: &SchemaRules) -> String {
         let cause = match self {
             Flaw::Payload(id, error) => match error.field.split(['.', '[']).next().unwrap_or_default() {
                 "" => format!("it does not match schema {id}"),

@@ -80,7 +80,7 @@ impl<'a> Sources<'a> {
     }
 
     /// For work in the blocking pool that has begun at `now`.
-    pub fn in_pool(broker: &'a Broker, now: Monotonic, scan: &Scan) -> Self {
+    pub(crate) fn in_pool(broker: &'a Broker, now: Monotonic, scan: &Scan) -> Self {
         let time = if scan.only_counts() { COUNTING_CHECK_MAX } else { CHECK_MAX };
         Self { broker, now, time, record_bytes_max: usize::MAX }
     }

@@ -93,7 +93,7 @@ impl Scan {
         self.pass.read > 0 || self.pass.is_stopped
     }
 
-    pub fn has_read_all(&self) -> bool {
+    pub(crate) fn has_read_all(&self) -> bool {
         self.pass.read >= self.records
     }
 
@@ -108,7 +108,7 @@ impl Scan {
     }
 
     /// Reads the batch if that is fast enough for the task of a connection. See [`crate::recode::AT_ONCE_BYTES`].
-    pub fn read_at_once(&mut self, batch: &Batch, at_once_bytes: &mut usize, sources: &Sources<'_>) {
+    pub(crate) fn read_at_once(&mut self, batch: &Batch, at_once_bytes: &mut usize, sources: &Sources<'_>) {
         if batch.header.attributes.compression() != Some(Compression::None) {
             if let Some(limit) = recode::at_once_limit(batch, *at_once_bytes) {
                 let read = self.read_compressed(batch, limit, sources);
@@ -169,7 +169,7 @@ impl Scan {
                 Completion::Malformed => self.pass.is_stopped = true,
                 Completion::TooLarge => {
                     let part = if rules.value.is_some() { Part::Value } else { Part::Key };
-                    self.note(part, Flaw::TooLarge(record_bytes_max));
+                    self.record_flaw(part, Flaw::TooLarge(record_bytes_max));
                     self.pass.is_stopped = true;
                 }
             }
@@ -195,8 +195,8 @@ impl Scan {
             let value = self.check(&record, Part::Value, topic, rules, sources);
             match (key, value) {
                 (Ok(()), Ok(())) => self.pass.valid += 1,
-                (Err(Failure::Invalid(flaw)), _) => self.note(Part::Key, flaw.in_record(&record, Part::Key)),
-                (_, Err(Failure::Invalid(flaw))) => self.note(Part::Value, flaw.in_record(&record, Part::Value)),
+                (Err(Failure::Invalid(flaw)), _) => self.record_flaw(Part::Key, flaw.in_record(&record, Part::Key)),
+                (_, Err(Failure::Invalid(flaw))) => self.record_flaw(Part::Value, flaw.in_record(&record, Part::Value)),
                 _ => {}
             }
             self.pass.read += 1;
@@ -244,7 +244,7 @@ impl Scan {
     }
 
     #[cold]
-    fn note(&mut self, part: Part, flaw: Flaw) {
+    fn record_flaw(&mut self, part: Part, flaw: Flaw) {
         self.pass.invalid += 1;
         if self.pass.flaws.len() < self.named_max {
             self.pass.flaws.push((self.pass.read, part, flaw));
@@ -280,7 +280,7 @@ impl Scan {
         self.subjects.unanswered.as_deref().unwrap_or(unread)
     }
 
-    pub fn reason_for_log(&self) -> String {
+    pub(crate) fn reason_for_log(&self) -> String {
         match self.pass.flaws.first() {
             Some((_, part, flaw)) => flaw.for_log(*part, &self.topic, &self.rules),
             None => self.why_unchecked().to_owned(),

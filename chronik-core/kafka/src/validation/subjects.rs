@@ -78,7 +78,7 @@ impl Subjects {
         self.leader.wanted.clear();
     }
 
-    pub fn has_wanted(&self) -> bool {
+    pub(crate) fn has_wanted(&self) -> bool {
         !self.leader.wanted.is_empty()
     }
 

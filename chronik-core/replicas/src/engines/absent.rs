@@ -2,17 +2,17 @@
 //!
 //! A copy from a move may lack records, and a new log lacks all. So such a replica stays offline until the engine returns, its
 //! leader fills it again, or the operator gives up the records ([`Orders::serve_copies`]). The log that serves from then on
-//! gets a number in its [`Mark`] that is higher than any in the absent engine.
+//! gets a number in its [`CopyRole`] that is higher than any in the absent engine.
 
 use super::copies::Copies;
-use super::logs::{Found, Unsynced, unmarked};
-use super::mark::{self, is_incomplete};
-use super::remains::Reason;
+use super::logs::{Found, Unsynced, log_error};
+use super::quarantine::Reason;
+use super::role::{self, is_incomplete};
 use super::{Engines, LogError};
 use bytes::Bytes;
 use chronik_core::compaction::{Progress, progress};
-use chronik_core::copies::Place;
-use chronik_core::copies::mark::{Mark, POSITION_SHIFT};
+use chronik_core::copies::LogLocation;
+use chronik_core::copies::role::{CopyRole, POSITION_SHIFT};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::MOVE;
@@ -45,12 +45,12 @@ pub(super) struct Absent {
 }
 
 fn is_blank(log: &Found) -> bool {
-    log.mark == Mark::None && log.owner.is_none() && log.named.log.state().end == Offset::ZERO
+    log.role == CopyRole::None && log.owner.is_none() && log.named.log.state().end == Offset::ZERO
 }
 
-async fn mark_as_replacement(id: LogId, log: &mut Found, image: &Image) -> Result<(), LogError> {
-    log.mark = Mark::Serves(image.position().next.0.unsigned_abs() << POSITION_SHIFT);
-    mark::put(log.mark, &*log.named.log).await.map_err(|why| unmarked(id, why))
+async fn put_replacement_role(id: LogId, log: &mut Found, image: &Image) -> Result<(), LogError> {
+    log.role = CopyRole::Serves(image.position().next.0.unsigned_abs() << POSITION_SHIFT);
+    role::put(log.role, &*log.named.log).await.map_err(|why| log_error(id, why))
 }
 
 /// A copy has the progress of compaction of the log that served. Other records will be appended after its own end.
@@ -76,18 +76,18 @@ impl Copies<'_> {
         let best = (0..others.len()).max_by_key(|index| rank(&others[*index]));
         let Some(index) = best.filter(|index| rank(&others[*index]) > rank(&serving)) else { return Ok(serving) };
         let Some((_, image)) = self.engines.metadata() else { return Ok(serving) };
-        if is_incomplete(&*others[index].named.log).await.map_err(|why| unmarked(id, why))? {
+        if is_incomplete(&*others[index].named.log).await.map_err(|why| log_error(id, why))? {
             return Ok(serving);
         }
         let mut copy = others.swap_remove(index);
         let (log, start) = (copy.named.log.clone(), serving.named.log.state().start);
         if log.state().start < start {
-            Pending::start(|done| log.truncate_prefix(start, done)).await.map_err(|why| unmarked(id, why))?;
+            Pending::start(|done| log.truncate_prefix(start, done)).await.map_err(|why| log_error(id, why))?;
         }
-        cut_progress(&*log).await.map_err(|why| unmarked(id, why))?;
-        mark_as_replacement(id, &mut copy, &image).await?;
-        mark::put(Mark::Copy, &*serving.named.log).await.map_err(|why| unmarked(id, why))?;
-        tracing::warn!(log = %id, place = %copy.named.place, "the other log of a move is served, because it has more records");
+        cut_progress(&*log).await.map_err(|why| log_error(id, why))?;
+        put_replacement_role(id, &mut copy, &image).await?;
+        role::put(CopyRole::Copy, &*serving.named.log).await.map_err(|why| log_error(id, why))?;
+        tracing::warn!(log = %id, location = %copy.named.location, "the other log of a move is served, because it has more records");
         Ok(copy)
     }
 
@@ -103,41 +103,41 @@ impl Copies<'_> {
         let Some((_, image)) = engines.metadata() else { return Ok(()) };
         let is_new = is_blank(log) && !lock(&engines.absent.doubtful).contains(&id);
         if is_new && image.topic_by_id(id.topic).is_some_and(|topic| engines.may_be_absent(&image, topic)) {
-            mark_as_replacement(id, log, &image).await?;
+            put_replacement_role(id, log, &image).await?;
         }
         Ok(())
     }
 
     /// Puts an empty log in the place of a copy that has missed a compaction.
-    async fn replace_incomplete(self, place: &Place, options: OpenOptions) -> Result<Found, LogError> {
+    async fn replace_incomplete(self, location: &LogLocation, options: OpenOptions) -> Result<Found, LogError> {
         let Self { engines, id } = self;
         // It is never deleted, because it may have the only remaining records.
-        match self.keep(place, Reason::Uncovered).await {
+        match self.keep(location, Reason::NotRedundant).await {
             // The operator has given its records up.
-            Err(LogError::Engine(EngineError::CannotSetAside)) => engines.engine(place)?.set_aside(id).await?,
+            Err(LogError::Engine(EngineError::CannotSetAside)) => engines.engine(location)?.set_aside(id).await?,
             kept => kept?,
         }
         tracing::warn!(
             log = %id,
-            engine = %place,
+            engine = %location,
             "the copy has missed a compaction, so it could return deleted keys and aborted records: it was quarantined, and an empty \
              log is served"
         );
-        engines.open_marked(place, id, options, Unsynced::BeforeOpening).await
+        engines.open_with_role(location, id, options, Unsynced::BeforeOpening).await
     }
 
     /// Removes a log from its replica that has served before another one replaced it.
     pub(super) async fn supersede(self, log: &Found) -> Result<(), LogError> {
         let Self { engines, id } = self;
-        let (engine, place) = (&log.named.engine, &log.named.place);
-        match self.keep_spare(place).await {
+        let (engine, location) = (&log.named.engine, &log.named.location);
+        match self.quarantine_stale_copy(location).await {
             Ok(()) => tracing::warn!(log = %id, engine, "a log was quarantined, because another one has replaced it"),
             Err(LogError::Engine(EngineError::CannotSetAside)) => {
                 tracing::warn!(log = %id, engine, "a log is not used, because another one has replaced it");
             }
             Err(failure) => return Err(failure),
         }
-        self.leave(&engines.replica(id), place);
+        self.leave(&engines.replica(id), location);
         Ok(())
     }
 }
@@ -214,9 +214,9 @@ impl Engines {
         found: Vec<Found>,
         failure: Option<LogError>,
     ) -> Result<Found, LogError> {
-        let copy = found.into_iter().max_by_key(|log| (log.mark.number(), log.named.log.state().end));
-        let is_marked = match &copy {
-            Some(copy) => is_incomplete(&*copy.named.log).await.map_err(|why| unmarked(id, why))?,
+        let copy = found.into_iter().max_by_key(|log| (log.role.number(), log.named.log.state().end));
+        let is_flagged = match &copy {
+            Some(copy) => is_incomplete(&*copy.named.log).await.map_err(|why| log_error(id, why))?,
             None => false,
         };
         // An engine that is configured may work again at the next start.
@@ -229,7 +229,7 @@ impl Engines {
         match (failure, &copy) {
             (Some(LogError::NotConfigured { name, .. }), Some(copy)) if !is_given_up => {
                 let copy = copy.named.engine.clone();
-                return Err(match is_marked {
+                return Err(match is_flagged {
                     true => LogError::MoveLacksEngineAndCopy { copy, absent: name },
                     false => LogError::MoveLacksEngine { copy, absent: name },
                 });
@@ -245,13 +245,13 @@ impl Engines {
             return Err(EngineError::NotFound(id).into());
         }
         if !is_given_up && (may_return || copy.is_some()) {
-            let copy = copy.filter(|_| !is_marked).map(|copy| copy.named.engine);
+            let copy = copy.filter(|_| !is_flagged).map(|copy| copy.named.engine);
             return Err(LogError::Incomplete { copy, absent });
         }
         let mut log = match copy {
-            Some(copy) if is_marked => Copies::of(self, id).replace_incomplete(&copy.named.place, options).await?,
+            Some(copy) if is_flagged => Copies::of(self, id).replace_incomplete(&copy.named.location, options).await?,
             Some(copy) => {
-                cut_progress(&*copy.named.log).await.map_err(|why| unmarked(id, why))?;
+                cut_progress(&*copy.named.log).await.map_err(|why| log_error(id, why))?;
                 copy
             }
             None => Copies::of(self, id).create(name, options, unsynced).await?,
@@ -259,7 +259,7 @@ impl Engines {
         lock(&self.absent.replaced).extend(is_given_up.then_some(id));
         let Some((_, image)) = self.metadata() else { return Ok(log) };
         if is_given_up || image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
-            mark_as_replacement(id, &mut log, &image).await?;
+            put_replacement_role(id, &mut log, &image).await?;
         }
         if is_given_up {
             let (engine, log_end) = (&log.named.engine, log.named.log.state().end.0);

@@ -83,7 +83,7 @@ impl Saved<'_> {
         }
         // Excludes the deletion of the replica, and the replica that follows this one after a failure.
         let replica = lock(&engines.replicas).get(&id).cloned().ok_or(WalError::Closed)?;
-        let _turn = replica.turn.lock().await;
+        let _guard = replica.exclusive.lock().await;
         if !is_large {
             self.put(bytes, None, others).await?;
             let _is_deleted_with_the_replica = engines.delete_checkpoint_log(id).await;

@@ -7,7 +7,7 @@
 //! If the list is damaged, the node assumes that it has had the logs of all its replicas.
 
 use super::Engines;
-use super::notes::{CREATED_LOGS, MARKED_LOGS};
+use super::state_files::{CREATED_LOGS, IDENTIFIED_LOGS};
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::{Image, Partition, Topic};
 use chronik_core::wal::Survives;
@@ -28,15 +28,15 @@ pub(super) struct Created {
     pub expected: Mutex<BTreeSet<LogId>>,
     /// Held during a write, so that waiting logs share the next one.
     writing: tokio::sync::Mutex<()>,
-    /// The last content of [`MARKED_LOGS`].
-    marked: tokio::sync::Mutex<Vec<LogId>>,
+    /// The last content of [`IDENTIFIED_LOGS`].
+    identified: tokio::sync::Mutex<Vec<LogId>>,
     /// The list was damaged at this start.
     is_unknown: AtomicBool,
 }
 
 /// The replicas of a node, also those of soft-deleted topics.
 pub(super) fn replicas_of(node: NodeId, image: &Image) -> impl Iterator<Item = (LogId, &Topic, &Partition)> {
-    image.topics().chain(image.kept_topics()).flat_map(move |topic| {
+    image.topics().chain(image.soft_deleted_topics()).flat_map(move |topic| {
         let own = (0..).zip(&topic.partitions).filter(move |(_, state)| state.replicas.contains(&node));
         own.map(move |(partition, state)| -> (LogId, &Topic, &Partition) {
             (LogId { topic: topic.id, partition }, topic, state)
@@ -47,13 +47,13 @@ pub(super) fn replicas_of(node: NodeId, image: &Image) -> impl Iterator<Item = (
 impl Engines {
     pub async fn read_created(&self) -> io::Result<()> {
         self.read_lost_ends().await?;
-        let marked: Option<Vec<String>> = self.read_note(MARKED_LOGS).await?;
-        let created: Option<Stored> = self.read_note(CREATED_LOGS).await?;
+        let identified: Option<Vec<String>> = self.read_state_file(IDENTIFIED_LOGS).await?;
+        let created: Option<Stored> = self.read_state_file(CREATED_LOGS).await?;
         // Logs are recorded as created before they are recorded as having an identity.
-        if created.is_none() && marked.is_some() && !self.is_note_damaged(CREATED_LOGS) {
-            self.report_damaged_note(CREATED_LOGS);
+        if created.is_none() && identified.is_some() && !self.is_state_file_damaged(CREATED_LOGS) {
+            self.report_damaged_state_file(CREATED_LOGS);
         }
-        self.created.is_unknown.store(self.is_note_damaged(CREATED_LOGS), Ordering::Relaxed);
+        self.created.is_unknown.store(self.is_state_file_damaged(CREATED_LOGS), Ordering::Relaxed);
         for (topic, partitions) in created.unwrap_or_default() {
             let Ok(topic) = topic.parse::<TopicId>() else { continue };
             lock(&self.created.logs).extend(partitions.into_iter().map(|partition| (LogId { topic, partition }, true)));
@@ -84,9 +84,9 @@ impl Engines {
     }
 
     /// The next [`Self::record_created`] records a log that was opened in this engine.
-    pub(super) fn note_created(&self, id: LogId, engine: &str) {
+    pub(super) fn add_created(&self, id: LogId, engine: &str) {
         lock(&self.created.expected).remove(&id);
-        if self.notes.is_some() && self.stored(engine).is_some_and(|it| it.survives != Survives::Nothing) {
+        if self.state_files.is_some() && self.stored(engine).is_some_and(|it| it.survives != Survives::Nothing) {
             lock(&self.created.logs).entry(id).or_insert(false);
         }
     }
@@ -101,14 +101,14 @@ impl Engines {
         self.forget_lost_end(id);
     }
 
-    pub(crate) async fn record_marked(&self) -> io::Result<()> {
-        let (mut recorded, mut marked) =
-            (self.created.marked.lock().await, Vec::from_iter(lock(&self.created.logs).keys().copied()));
+    pub(crate) async fn record_identified(&self) -> io::Result<()> {
+        let (mut recorded, mut identified) =
+            (self.created.identified.lock().await, Vec::from_iter(lock(&self.created.logs).keys().copied()));
         let replica = |id: &LogId| lock(&self.replicas).get(id).cloned();
-        marked.retain(|id| replica(id).is_some_and(|replica| lock(&replica.mark).is_some()));
-        if *recorded != marked || self.is_note_damaged(MARKED_LOGS) {
-            self.write_note(MARKED_LOGS, Vec::from_iter(marked.iter().map(LogId::to_string))).await?;
-            *recorded = marked;
+        identified.retain(|id| replica(id).is_some_and(|replica| lock(&replica.identity).is_some()));
+        if *recorded != identified || self.is_state_file_damaged(IDENTIFIED_LOGS) {
+            self.write_state_file(IDENTIFIED_LOGS, Vec::from_iter(identified.iter().map(LogId::to_string))).await?;
+            *recorded = identified;
         }
         Ok(())
     }
@@ -118,17 +118,18 @@ impl Engines {
         let is_due = || match id {
             Some(id) => lock(&self.created.logs).get(&id) == Some(&false),
             None => {
-                self.is_note_damaged(CREATED_LOGS) || lock(&self.created.logs).values().any(|is_recorded| !is_recorded)
+                self.is_state_file_damaged(CREATED_LOGS)
+                    || lock(&self.created.logs).values().any(|is_recorded| !is_recorded)
             }
         };
-        let turn = if is_due() { Some(self.created.writing.lock().await) } else { None };
-        if turn.is_none() || !is_due() {
+        let guard = if is_due() { Some(self.created.writing.lock().await) } else { None };
+        if guard.is_none() || !is_due() {
             return Ok(());
         }
         let all = Vec::from_iter(lock(&self.created.logs).keys().copied());
         let of_topic = |logs: &[LogId]| (logs[0].topic.to_string(), logs.iter().map(|id| id.partition).collect());
         let stored: Stored = all.chunk_by(|one, next| one.topic == next.topic).map(of_topic).collect();
-        self.write_note(CREATED_LOGS, stored).await?;
+        self.write_state_file(CREATED_LOGS, stored).await?;
         lock(&self.created.logs).iter_mut().for_each(|(id, is_recorded)| *is_recorded = all.binary_search(id).is_ok());
         Ok(())
     }

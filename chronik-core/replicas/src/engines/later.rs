@@ -1,7 +1,7 @@
 //! What changes while the broker runs: engines are added or upgraded, and the processes of engines end and start again.
 
 use super::{Configured, Engines};
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::ids::LogId;
 use chronik_core::wal::WalEngine;
 use chronik_runtime::lock;
@@ -48,7 +48,7 @@ impl Engines {
         configured.refused = self.get(name).map(|former| former.refused.clone()).unwrap_or_default();
         // If another engine serves a replica already, the next start compares the two logs.
         for log in logs.iter().filter(|log| self.paired_log(**log).is_none()) {
-            lock(&self.replica(*log).kept_by).insert(Place::of_engine(name));
+            lock(&self.replica(*log).kept_by).insert(LogLocation::of_engine(name));
         }
         self.replace(name, configured);
         if is_new {

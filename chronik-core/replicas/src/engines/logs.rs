@@ -1,19 +1,18 @@
 //! Opens and deletes the logs of replicas, and hands a replica over from one engine to another.
 
 use super::copies::Copies;
-use super::mark;
-use super::owner::{put_mark, read_mark};
+use super::owner::{put_log_identity, read_log_identity};
 use super::paired_log::{NamedLog, PairedLog};
 use super::pairing::Pairing;
-use super::remains::Reason;
+use super::quarantine::Reason;
 use super::strays::Unnamed;
-use super::{Engines, LogError, LostEnd};
+use super::{Engines, LogError, LostEnd, role};
 use chronik_core::causes::with_causes;
-use chronik_core::copies::Place;
-use chronik_core::copies::mark::{Candidate, Mark, choose};
+use chronik_core::copies::LogLocation;
+use chronik_core::copies::role::{Candidate, CopyRole, choose};
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::engines::BUILT_IN;
-use chronik_core::metadata::log_marks::LogMark;
+use chronik_core::metadata::log_identity::LogIdentity;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, LogState, OpenMode, OpenOptions, Segmented, Wal, WalError};
 use chronik_runtime::{Runtime, lock};
@@ -26,16 +25,16 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct Replica {
     /// Held while a log is opened or deleted, and during a handover.
-    pub(super) turn: tokio::sync::Mutex<()>,
+    pub(super) exclusive: tokio::sync::Mutex<()>,
     /// The engines, or their locations on disks, that may have a log.
-    pub(super) kept_by: Mutex<BTreeSet<Place>>,
+    pub(super) kept_by: Mutex<BTreeSet<LogLocation>>,
     open: Mutex<Option<Arc<PairedLog>>>,
     /// The location and the state of a log that was retired, while the attempts to open the replica again fail.
-    retired: Mutex<Option<(Place, LogState)>>,
+    retired: Mutex<Option<(LogLocation, LogState)>>,
     /// The identity of the log that was last opened or refused.
-    pub(super) mark: Mutex<Option<LogMark>>,
+    pub(super) identity: Mutex<Option<LogIdentity>>,
     /// The replica was removed, and had other logs than the one that served.
-    pub(super) has_spares: AtomicBool,
+    pub(super) has_stale_copies: AtomicBool,
     /// The replica of a tiered topic was removed, and had no records that the other replicas have deleted.
     pub(super) has_followed_trims: AtomicBool,
     /// A truncation of the checkpoint log that did not end in time.
@@ -45,15 +44,15 @@ pub(super) struct Replica {
 /// An opened log with its copy role and identity.
 pub(super) struct Found {
     pub named: NamedLog,
-    pub mark: Mark,
-    pub owner: Option<LogMark>,
+    pub role: CopyRole,
+    pub owner: Option<LogIdentity>,
 }
 
 impl Found {
     pub(super) async fn read(id: LogId, named: NamedLog) -> Result<Self, LogError> {
-        let mark = mark::read(&*named.log).await.map_err(|why| unmarked(id, why))?;
-        let owner = read_mark(&*named.log).await.map_err(|why| unmarked(id, why))?;
-        Ok(Self { named, mark, owner })
+        let role = role::read(&*named.log).await.map_err(|why| log_error(id, why))?;
+        let owner = read_log_identity(&*named.log).await.map_err(|why| log_error(id, why))?;
+        Ok(Self { named, role, owner })
     }
 }
 
@@ -72,43 +71,47 @@ pub enum Unsynced {
     Later,
 }
 
-pub(super) fn unmarked(id: LogId, source: WalError) -> LogError {
+pub(super) fn log_error(id: LogId, source: WalError) -> LogError {
     LogError::Engine(match source {
         WalError::Full => EngineError::Full,
         WalError::Corrupt { offset } => EngineError::Corrupt { log: id, offset, what: source.to_string() },
-        _ => EngineError::Io { doing: format!("reading or writing the identity or copy role of log {id}"), source: Cause::new(source) },
+        _ => EngineError::Io {
+            doing: format!("reading or writing the identity or copy role of log {id}"),
+            source: Cause::new(source),
+        },
     })
 }
 
 impl Copies<'_> {
     /// Quarantines the logs of a replica that cannot be used. `engine` is that of its topic.
-    pub async fn set_all_aside(self, engine: &str, reason: Reason) -> Result<(), LogError> {
+    pub(crate) async fn set_all_aside(self, engine: &str, reason: Reason) -> Result<(), LogError> {
         let replica = self.engines.replica(self.id);
-        let _turn = replica.turn.lock().await;
-        self.engines.remove_in_turn(&replica, engine, self.id, Removal::SetAside(reason)).await
+        let _guard = replica.exclusive.lock().await;
+        self.engines.remove_locked(&replica, engine, self.id, Removal::SetAside(reason)).await
     }
 
-    pub async fn open_copy(self, place: &Place, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
+    pub async fn open_copy(self, location: &LogLocation, of: &PairedLog, bytes: u64) -> Result<NamedLog, LogError> {
         let Self { engines, id } = self;
         let replica = lock(&engines.replicas).get(&id).cloned().ok_or(EngineError::NotFound(id))?;
-        let _turn = replica.turn.lock().await;
-        engines.engine(place)?;
-        self.mark_serving_beside(of, place).await?;
-        if let Err(why) = self.name_place(place).await {
-            if !lock(&replica.kept_by).contains(place) {
-                self.leave_behind(&replica, place);
+        let _guard = replica.exclusive.lock().await;
+        engines.engine(location)?;
+        self.put_serving_role_beside(of, location).await?;
+        if let Err(why) = self.list_location(location).await {
+            if !lock(&replica.kept_by).contains(location) {
+                self.leave_behind(&replica, location);
             }
             return Err(why);
         }
-        lock(&replica.kept_by).insert(place.clone());
+        lock(&replica.kept_by).insert(location.clone());
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: bytes };
-        let Found { named: copy, mark, owner } = engines.create_in(place, id, options, Unsynced::BeforeOpening).await?;
-        if mark != Mark::Copy {
-            mark::put(Mark::Copy, &*copy.log).await.map_err(|why| unmarked(id, why))?;
+        let Found { named: copy, role, owner } =
+            engines.create_in(location, id, options, Unsynced::BeforeOpening).await?;
+        if role != CopyRole::Copy {
+            role::put(CopyRole::Copy, &*copy.log).await.map_err(|why| log_error(id, why))?;
         }
-        let wanted = lock(&replica.mark).clone();
+        let wanted = lock(&replica.identity).clone();
         if let Some(wanted) = wanted.filter(|wanted| owner.as_ref() != Some(wanted)) {
-            put_mark(&*copy.log, &wanted).await.map_err(|why| unmarked(id, why))?;
+            put_log_identity(&*copy.log, &wanted).await.map_err(|why| log_error(id, why))?;
         }
         Ok(copy)
     }
@@ -134,14 +137,14 @@ impl Engines {
     }
 
     /// The location and the state of the log that serves a replica, or that has last served it and is not open again.
-    pub(crate) fn last_state(&self, id: LogId) -> Option<(Place, LogState)> {
-        let open = self.paired_log(id).map(|log| log.serving()).map(|named| (named.place, named.log.state()));
+    pub(crate) fn last_state(&self, id: LogId) -> Option<(LogLocation, LogState)> {
+        let open = self.paired_log(id).map(|log| log.serving()).map(|named| (named.location, named.log.state()));
         open.or_else(|| lock(&lock(&self.replicas).get(&id)?.retired).clone())
     }
 
     /// The engines other than this one that may have a log of the replica.
     pub fn others_with(&self, id: LogId, engine: &str) -> Vec<String> {
-        Copies::of(self, id).listed().iter().map(Place::to_string).filter(|name| name != engine).collect()
+        Copies::of(self, id).listed().iter().map(LogLocation::to_string).filter(|name| name != engine).collect()
     }
 
     /// Opens the log that has the replica's records. `name` is the engine of its topic, and `other` the other engine of a move.
@@ -154,11 +157,11 @@ impl Engines {
         unsynced: Unsynced,
     ) -> Result<Arc<dyn Wal>, LogError> {
         let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
+        let _guard = replica.exclusive.lock().await;
         let retired = lock(&replica.open).take_if(|open| open.is_retired());
         if let Some(retired) = retired {
-            let NamedLog { place, log, .. } = retired.serving();
-            *lock(&replica.retired) = Some((place, log.state()));
+            let NamedLog { location, log, .. } = retired.serving();
+            *lock(&replica.retired) = Some((location, log.state()));
             // Its pending calls must end before another replica uses the log.
             let _has_failed_or_is_closed = Pending::start(|done| retired.close(done)).await;
         }
@@ -168,22 +171,22 @@ impl Engines {
             Err(LogError::Removed) => Some(Removal::Delete),
             Err(LogError::Stray { engine, why, is_new: true }) => {
                 tracing::warn!(log = %id, engine, "a log is quarantined, because a new replica needs its name: {why}");
-                Some(Removal::SetAside(Reason::Uncovered))
+                Some(Removal::SetAside(Reason::NotRedundant))
             }
             _ => None,
         };
         if let Some(removal) = in_the_way {
-            self.remove_in_turn(&replica, name, id, removal).await?;
+            self.remove_locked(&replica, name, id, removal).await?;
             serving = self.open_serving(name, other, id, options, unsynced).await;
         }
         let serving = serving?;
         replica.has_followed_trims.store(false, Ordering::Relaxed);
-        Copies::of(self, id).record_place().await?;
-        lock(&replica.kept_by).insert(serving.named.place.clone());
+        Copies::of(self, id).persist_locations().await?;
+        lock(&replica.kept_by).insert(serving.named.location.clone());
         lock(&self.absent.doubtful).remove(&id);
         lock(&self.absent.given_up).remove(&id);
         self.adopt(id, &replica, &serving).await?;
-        self.note_created(id, serving.named.place.engine());
+        self.add_created(id, serving.named.location.engine());
         let serving = serving.named;
         let log = {
             let mut open = lock(&replica.open);
@@ -193,12 +196,12 @@ impl Engines {
             open.get_or_insert_with(|| Arc::new(PairedLog::new(serving))).clone()
         };
         lock(&replica.retired).take();
-        if let Some(Err(why)) = self.engine_of_disk(&log.serving().place) {
+        if let Some(Err(why)) = self.engine_of_disk(&log.serving().location) {
             // The disk has failed meanwhile, and this log was not yet among those that fail with it.
             log.retire(WalError::Failed(Cause::new(why.to_string())));
             return Err(why);
         }
-        lock(&self.owner.to_mark).insert(id);
+        lock(&self.owner.needing_identity).insert(id);
         self.owner.has_work.notify_one();
         Ok(match &self.observer {
             Some(observer) => observer.opened(id, log).await,
@@ -214,23 +217,23 @@ impl Engines {
         options: OpenOptions,
         unsynced: Unsynced,
     ) -> Result<Found, LogError> {
-        let mut names = self.places_in(name, id);
-        let of_other = other.into_iter().flat_map(|other| self.places_in(other, id));
-        for place in Copies::of(self, id).listed().into_iter().chain(of_other) {
-            if !names.contains(&place) {
-                names.push(place);
+        let mut names = self.locations_in(name, id);
+        let of_other = other.into_iter().flat_map(|other| self.locations_in(other, id));
+        for location in Copies::of(self, id).listed().into_iter().chain(of_other) {
+            if !names.contains(&location) {
+                names.push(location);
             }
         }
         // While a log is being rebuilt, only the built-in engine may have it. That is not listed if no plug-in has a log.
         let is_unlisted = self.disks.is_none() && !names.iter().any(|it| it.disk().is_some());
         if self.was_created(id) && lock(&self.replica(id).kept_by).is_empty() && is_unlisted {
-            names.extend(self.stored(BUILT_IN).map(|_| Place::of_engine(BUILT_IN)));
+            names.extend(self.stored(BUILT_IN).map(|_| LogLocation::of_engine(BUILT_IN)));
         }
         // A move compares two logs and chooses between them, so both must keep what they have.
         let unsynced = if names.len() <= 1 { unsynced } else { Unsynced::BeforeOpening };
         let (mut found, mut failure, mut transient) = (Vec::new(), None, None);
         for name in &names {
-            match self.open_marked(name, id, OpenOptions { mode: OpenMode::Existing, ..options }, unsynced).await {
+            match self.open_with_role(name, id, OpenOptions { mode: OpenMode::Existing, ..options }, unsynced).await {
                 Ok(log) => {
                     lock(&self.replica(id).kept_by).insert(name.clone());
                     found.push(log);
@@ -251,14 +254,14 @@ impl Engines {
         }
         let has_records = |log: &Found| log.named.log.state().end > Offset::ZERO;
         let candidates: Vec<_> =
-            found.iter().map(|log| Candidate { mark: log.mark, is_empty: !has_records(log) }).collect();
+            found.iter().map(|log| Candidate { role: log.role, is_empty: !has_records(log) }).collect();
         let chosen = choose(&candidates, failure.is_none());
         let Some(index) = chosen.filter(|index| !Copies::of(self, id).may_be_new_copy(&found[*index])) else {
             return self.open_without_records((name, id), (options, unsynced), found, failure).await;
         };
         let mut serving = found.swap_remove(index);
         // The other log may have replaced this one while its engine was absent.
-        if let Some(failure) = failure.filter(|_| may_open_later && serving.named.place.engine() != BUILT_IN) {
+        if let Some(failure) = failure.filter(|_| may_open_later && serving.named.location.engine() != BUILT_IN) {
             return Err(failure);
         }
         if self.lost_end(id) == Some(LostEnd::Ordered) {
@@ -267,41 +270,42 @@ impl Engines {
         if self.is_given_up(id) && !self.orders.serve_copies.is_empty() {
             tracing::warn!(log = %id, "--serve-copy has no effect on this replica, unless its log is damaged: remove the option before the next start");
         }
-        match serving.mark {
-            Mark::None
-                if ![Some(name), other].contains(&Some(serving.named.place.engine())) && !self.may_have_moved(id) =>
+        match serving.role {
+            CopyRole::None
+                if ![Some(name), other].contains(&Some(serving.named.location.engine()))
+                    && !self.may_have_moved(id) =>
             {
                 return Err(LogError::Elsewhere { name: name.to_owned(), by: serving.named.engine });
             }
-            Mark::None => return Copies::of(self, id).complete_replacement(&mut serving).await.map(|()| serving),
-            Mark::HandsOver(number) => {
-                mark::put(Mark::Serves(number + 2), &*serving.named.log).await.map_err(|why| unmarked(id, why))?
+            CopyRole::None => return Copies::of(self, id).complete_replacement(&mut serving).await.map(|()| serving),
+            CopyRole::HandsOver(number) => {
+                role::put(CopyRole::Serves(number + 2), &*serving.named.log).await.map_err(|why| log_error(id, why))?
             }
-            Mark::Serves(_) | Mark::Copy => {}
+            CopyRole::Serves(_) | CopyRole::Copy => {}
         }
         // No handover leaves such a log behind.
         let has_served =
-            |log: &&Found| matches!(log.mark, Mark::Serves(_)) || log.mark == Mark::None && has_records(log);
+            |log: &&Found| matches!(log.role, CopyRole::Serves(_)) || log.role == CopyRole::None && has_records(log);
         for former in found.iter().filter(has_served).collect::<Vec<_>>() {
             Copies::of(self, id).supersede(former).await?;
         }
         Ok(serving)
     }
 
-    pub(super) async fn open_marked(
+    pub(super) async fn open_with_role(
         &self,
-        place: &Place,
+        location: &LogLocation,
         id: LogId,
         options: OpenOptions,
         unsynced: Unsynced,
     ) -> Result<Found, LogError> {
         let options = self.observer.as_ref().map_or(options, |observer| observer.options(options));
         let log = match unsynced {
-            Unsynced::BeforeOpening => self.engine(place)?.open(id, options).await?,
-            Unsynced::Later => self.engine(place)?.open_unsynced(id, options).await?,
+            Unsynced::BeforeOpening => self.engine(location)?.open(id, options).await?,
+            Unsynced::Later => self.engine(location)?.open_unsynced(id, options).await?,
         };
         log.segmented().into_iter().for_each(|log| log.allow_format(self.format.load(Ordering::SeqCst)));
-        Found::read(id, NamedLog::new(place.clone(), log)).await
+        Found::read(id, NamedLog::new(location.clone(), log)).await
     }
 
     /// See [`chronik_core::wal::WalEngine::salvage`]. It is for the logs in the built-in engine.
@@ -309,8 +313,8 @@ impl Engines {
         if self.disks.is_none() {
             return self.metadata.salvage(id, offset, truncates).await;
         }
-        for place in self.places_in(BUILT_IN, id) {
-            if let Ok(engine) = self.engine(&place)
+        for location in self.locations_in(BUILT_IN, id) {
+            if let Ok(engine) = self.engine(&location)
                 && engine.salvage(id, offset, truncates).await?
             {
                 return Ok(true);
@@ -328,12 +332,12 @@ impl Engines {
     /// Removes the logs of a replica from its topic's engine and from all others. After a failure, [`Self::settle`] does it.
     pub async fn delete(&self, name: &str, id: LogId) -> Result<(), LogError> {
         let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
+        let _guard = replica.exclusive.lock().await;
         if self.outlives_deletion(id) {
             lock(&replica.open).take().into_iter().for_each(|open| open.retire(WalError::Closed));
             return Ok(());
         }
-        let removed = self.remove_in_turn(&replica, name, id, Removal::Delete).await;
+        let removed = self.remove_locked(&replica, name, id, Removal::Delete).await;
         if lock(&replica.kept_by).is_empty() {
             lock(&self.replicas).remove(&id);
             lock(&self.owner.unnamed).remove(&id);
@@ -350,33 +354,35 @@ impl Engines {
         Copies::of(self, id).set_all_aside(name, Reason::Replaced).await
     }
 
-    async fn remove_in_turn(&self, replica: &Replica, name: &str, id: LogId, how: Removal) -> Result<(), LogError> {
+    async fn remove_locked(&self, replica: &Replica, name: &str, id: LogId, how: Removal) -> Result<(), LogError> {
         let open = lock(&replica.open).take();
         lock(&replica.retired).take();
         open.iter().for_each(|open| open.retire(WalError::Closed));
-        let (copies, serving) = (Copies::of(self, id), open.map(|open| open.serving().place));
-        replica.has_spares.fetch_or(how == Removal::Delete && copies.listed().len() > 1, Ordering::Relaxed);
+        let (copies, serving) = (Copies::of(self, id), open.map(|open| open.serving().location));
+        replica.has_stale_copies.fetch_or(how == Removal::Delete && copies.listed().len() > 1, Ordering::Relaxed);
         self.observer.iter().for_each(|observer| observer.removed(id));
         let mut result = Ok(());
-        let own = self.places_in(name, id);
-        let others = copies.listed().into_iter().filter(|place| !own.contains(place));
-        for place in Vec::from_iter(others.chain(own.iter().cloned())) {
-            match self.engine(&place) {
+        let own = self.locations_in(name, id);
+        let others = copies.listed().into_iter().filter(|location| !own.contains(location));
+        for location in Vec::from_iter(others.chain(own.iter().cloned())) {
+            match self.engine(&location) {
                 // Its log is a former one if the disk returns.
                 Err(LogError::DiskOffline(_)) => {
-                    Copies::of(self, id).leave(replica, &place);
+                    Copies::of(self, id).leave(replica, &location);
                     continue;
                 }
                 engine => drop(engine?),
             }
             let removed = match how {
-                Removal::Delete => copies.remove_left(replica, &place, serving.as_ref() == Some(&place)).await,
-                Removal::SetAside(reason) => copies.keep(&place, reason).await,
+                Removal::Delete => copies.remove_left(replica, &location, serving.as_ref() == Some(&location)).await,
+                Removal::SetAside(reason) => copies.keep(&location, reason).await,
             };
             match removed {
-                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => Copies::of(self, id).leave(replica, &place),
+                Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => {
+                    Copies::of(self, id).leave(replica, &location)
+                }
                 Err(failure) => {
-                    lock(&replica.kept_by).insert(place);
+                    lock(&replica.kept_by).insert(location);
                     result = Err(failure);
                 }
             }
@@ -384,12 +390,12 @@ impl Engines {
         result?;
         if let Err(failure) = self.delete_checkpoint_log(id).await {
             // So that the removal is repeated.
-            lock(&replica.kept_by).insert(Place::of_engine(name));
+            lock(&replica.kept_by).insert(LogLocation::of_engine(name));
             return Err(failure.into());
         }
-        lock(&replica.mark).take();
-        replica.has_spares.store(false, Ordering::Relaxed);
-        Copies::of(self, id).forget_places(how == Removal::Delete);
+        lock(&replica.identity).take();
+        replica.has_stale_copies.store(false, Ordering::Relaxed);
+        Copies::of(self, id).forget_locations(how == Removal::Delete);
         self.forget_created(id);
         lock(&self.owner.unnamed).remove(&id);
         lock(&self.absent.doubtful).remove(&id);
@@ -397,7 +403,7 @@ impl Engines {
         Ok(())
     }
 
-    /// Lets the future log serve, after [`PairedLog::converge`]. [`super::mark`] lists the steps. `limit` bounds each
+    /// Lets the future log serve, after [`PairedLog::converge`]. [`super::role`] lists the steps. `limit` bounds each
     /// wait until the new log has stored a copy role.
     pub async fn hand_over(
         &self,
@@ -406,28 +412,28 @@ impl Engines {
         (runtime, limit): (&Runtime, Duration),
     ) -> Result<(), String> {
         let replica = lock(&self.replicas).get(&id).cloned().ok_or("the replica was deleted")?;
-        let _turn = replica.turn.lock().await;
-        let number = Copies::of(self, id).mark_serving(log).await.map_err(|why| with_causes(&why))?;
+        let _guard = replica.exclusive.lock().await;
+        let number = Copies::of(self, id).put_serving_role(log).await.map_err(|why| with_causes(&why))?;
         let former = log.serving().log;
-        mark::put(Mark::HandsOver(number), &*former).await.map_err(|why| with_causes(&why))?;
+        role::put(CopyRole::HandsOver(number), &*former).await.map_err(|why| with_causes(&why))?;
         if !pairing.begin_handover() {
             return Err(pairing.ended().unwrap_or_default());
         }
-        let marked = match runtime.timeout(limit, mark::put(Mark::HandsOver(number + 1), &*new.log)).await {
+        let stored = match runtime.timeout(limit, role::put(CopyRole::HandsOver(number + 1), &*new.log)).await {
             Ok(Ok(())) if log.swap() => Ok(()),
             Ok(Ok(())) => Err(pairing.ended().unwrap_or_default()),
             Ok(Err(why)) => Err(with_causes(&why)),
             Err(_) => Err(format!("it has not stored a value within {} s", limit.as_secs())),
         };
-        if let Err(why) = marked {
-            match mark::put(Mark::Serves(number + 2), &*former).await {
+        if let Err(why) = stored {
+            match role::put(CopyRole::Serves(number + 2), &*former).await {
                 Ok(()) => pairing.give_up_handover(why.clone()),
                 // The copy roles decide when the log is opened again.
                 Err(failure) => log.retire(WalError::Failed(Cause::new(failure))),
             }
             return Err(why);
         }
-        mark::put(Mark::Serves(number + 1), &*new.log).await.map_err(|why| with_causes(&why))?;
-        mark::put(Mark::Copy, &*former).await.map_err(|why| with_causes(&why))
+        role::put(CopyRole::Serves(number + 1), &*new.log).await.map_err(|why| with_causes(&why))?;
+        role::put(CopyRole::Copy, &*former).await.map_err(|why| with_causes(&why))
     }
 }

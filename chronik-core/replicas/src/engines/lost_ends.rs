@@ -9,7 +9,7 @@
 
 use super::Engines;
 use super::created::replicas_of;
-use super::notes::LOST_ENDS;
+use super::state_files::LOST_ENDS;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
@@ -37,7 +37,7 @@ pub(super) struct LostEnds {
 
 impl Engines {
     pub(super) async fn read_lost_ends(&self) -> io::Result<()> {
-        let stored: BTreeSet<String> = self.read_note(LOST_ENDS).await?;
+        let stored: BTreeSet<String> = self.read_state_file(LOST_ENDS).await?;
         // `LOG` sorts before `LOG@END`.
         for text in &stored {
             let mut logs = lock(&self.lost_ends.logs);
@@ -55,7 +55,7 @@ impl Engines {
 
     /// Call it before the logs are opened.
     pub(super) fn expect_lost_ends(&self, node: NodeId, image: &Image) {
-        if !self.is_note_damaged(LOST_ENDS) {
+        if !self.is_state_file_damaged(LOST_ENDS) {
             return;
         }
         for (id, topic, state) in replicas_of(node, image) {
@@ -101,7 +101,7 @@ impl Engines {
 
     /// Writes the state file if it is outdated.
     pub(crate) async fn record_lost_ends(&self) -> io::Result<()> {
-        if self.notes.is_none() {
+        if self.state_files.is_none() {
             return Ok(());
         }
         let mut stored = self.lost_ends.stored.lock().await;
@@ -114,9 +114,9 @@ impl Engines {
                 LostEnd::Truncated(end) => content.extend([log.clone(), format!("{log}@{end}")]),
             }
         }
-        if stored.as_ref() != Some(&content) || self.is_note_damaged(LOST_ENDS) {
+        if stored.as_ref() != Some(&content) || self.is_state_file_damaged(LOST_ENDS) {
             *stored = None;
-            self.write_note(LOST_ENDS, &content).await?;
+            self.write_state_file(LOST_ENDS, &content).await?;
             *stored = Some(content);
         }
         Ok(())

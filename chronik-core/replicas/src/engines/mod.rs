@@ -8,11 +8,11 @@
 //! - `copies`: the serving log and the stale copies of one replica. `spares`: deletes, quarantines and promotes them.
 //! - `remains`: the quarantined logs.
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
-//! - [`mark`]: stores which of a replica's logs has its records.
+//! - [`role`]: stores which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.
 //! - `disks`: the locations of the built-in engine on a node with several disks.
 //! - [`checkpoints`]: the checkpoints of replicas, of any size.
-//! - [`created`]: the logs that this node has had. [`notes`]: small files outside all engines.
+//! - [`created`]: the logs that this node has had. [`state_files`]: small files outside all engines.
 //! - [`lost_ends`]: the only copies whose damaged ends are being given up.
 //! - [`later`]: engines that are added, and processes of engines that end, while the broker runs.
 //! - `removed_files`: the directory for truncated records that may have been acknowledged.
@@ -27,14 +27,14 @@ pub mod hung;
 mod later;
 mod logs;
 mod lost_ends;
-mod mark;
-pub mod notes;
 mod owner;
 pub mod paired_log;
 pub mod pairing;
-pub mod remains;
+pub mod quarantine;
 pub mod removed_files;
-pub(crate) mod spares;
+mod role;
+pub(crate) mod stale_copies;
+pub mod state_files;
 mod strays;
 
 pub use absent::Orders;
@@ -42,13 +42,13 @@ pub use disks::engine_of;
 pub use later::{Changes, Processes};
 pub use logs::Unsynced;
 pub(crate) use lost_ends::LostEnd;
-pub use mark::is_incomplete;
+pub use role::is_incomplete;
 
 use async_trait::async_trait;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::engines::{Added, EngineTraits, StorageEngines};
-use chronik_core::metadata::log_marks::Stray;
+use chronik_core::metadata::log_identity::Stray;
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::partition::parts::is_checkpoint_log;
 use chronik_core::wal::{EngineError, Survives, Usage, WalEngine};
@@ -157,16 +157,16 @@ pub struct Engines {
     whole_checkpoint_bytes_max: usize,
     /// For the time limit of checkpoints. Set by the table of the replicas.
     pub runtime: std::sync::OnceLock<chronik_runtime::Runtime>,
-    /// The logs that this process has quarantined for [`remains::Reason::Replaced`].
-    remains_with_tails: Mutex<BTreeSet<(Place, chronik_core::wal::remains::Name)>>,
+    /// The logs that this process has quarantined for [`quarantine::Reason::Replaced`].
+    quarantined_with_tails: Mutex<BTreeSet<(LogLocation, chronik_core::wal::quarantine::Name)>>,
     owner: owner::Owner,
     absent: absent::Absent,
     created: created::Created,
     lost_ends: lost_ends::LostEnds,
     /// The state files that were found damaged, and whether each was written since.
-    damaged_notes: Mutex<BTreeMap<&'static str, bool>>,
+    damaged_state_files: Mutex<BTreeMap<&'static str, bool>>,
     /// `None` without a data directory.
-    pub notes: Option<Arc<dyn notes::Notes>>,
+    pub state_files: Option<Arc<dyn state_files::StateFiles>>,
     pub orders: Orders,
     /// `--replace`. It only lets the node log what is lost.
     pub replaces_directory: bool,
@@ -239,13 +239,13 @@ impl Engines {
             checkpoint_logs: Mutex::default(),
             runtime: Default::default(),
             whole_checkpoint_bytes_max: checkpoints::WHOLE_BYTES_MAX,
-            remains_with_tails: Mutex::default(),
+            quarantined_with_tails: Mutex::default(),
             owner: owner::Owner::default(),
             absent: absent::Absent::default(),
             created: Default::default(),
             lost_ends: Default::default(),
-            damaged_notes: Mutex::default(),
-            notes: None,
+            damaged_state_files: Mutex::default(),
+            state_files: None,
             orders: Orders::default(),
             replaces_directory: false,
             removed_files: None,
@@ -289,19 +289,19 @@ impl Engines {
         self.get(name).into_iter().for_each(|configured| drop(configured.refused.set(why.clone())));
         lock(&self.replicas)
             .values()
-            .for_each(|replica| lock(&replica.kept_by).retain(|place| *place != Place::of_engine(name)));
+            .for_each(|replica| lock(&replica.kept_by).retain(|location| *location != LogLocation::of_engine(name)));
         self.set_absent(name);
     }
 
     /// Whether logs were found in this engine.
     pub fn has_found_logs_in(&self, name: &str) -> bool {
-        lock(&self.replicas).values().any(|replica| lock(&replica.kept_by).contains(&Place::of_engine(name)))
+        lock(&self.replicas).values().any(|replica| lock(&replica.kept_by).contains(&LogLocation::of_engine(name)))
     }
 
     /// Records the engine in which these logs were found at the start.
     pub fn set_found(&mut self, engine: &str, logs: impl IntoIterator<Item = LogId>) {
         for log in logs.into_iter().filter(|log| !is_checkpoint_log(*log)) {
-            lock(&self.replica(log).kept_by).insert(Place::of_engine(engine));
+            lock(&self.replica(log).kept_by).insert(LogLocation::of_engine(engine));
         }
     }
 
@@ -351,11 +351,11 @@ impl Engines {
         &self.metadata
     }
 
-    pub fn engine(&self, place: &Place) -> Result<Arc<dyn WalEngine>, LogError> {
-        if let Some(engine) = self.engine_of_disk(place) {
+    pub fn engine(&self, location: &LogLocation) -> Result<Arc<dyn WalEngine>, LogError> {
+        if let Some(engine) = self.engine_of_disk(location) {
             return engine;
         }
-        let name = place.engine();
+        let name = location.engine();
         match self.get(name).map(|configured| (&configured.engine, configured.refused.get())) {
             Some((Ok(engine), None)) => Ok(engine.clone()),
             Some((Err(why), _) | (_, Some(why))) => Err(LogError::Unusable { name: name.to_owned(), why: why.clone() }),
@@ -384,7 +384,7 @@ impl Engines {
     }
 
     fn default_usage(&self) -> Usage {
-        self.engine(&Place::of_engine(&self.default)).unwrap_or_else(|_| self.metadata.clone()).usage()
+        self.engine(&LogLocation::of_engine(&self.default)).unwrap_or_else(|_| self.metadata.clone()).usage()
     }
 
     /// The size and the free space of the default engine's device. Of several disks, it is that of the data directory.
@@ -395,7 +395,7 @@ impl Engines {
 
     /// The size and the free space of an engine's device, if it reports them.
     pub fn device(&self, name: &str) -> Option<(u64, u64)> {
-        self.device_of(&Place::named(name))
+        self.device_of(&LogLocation::named(name))
     }
 
     /// Closes all engines, even if one fails. The built-in engine is closed last, since it contains the metadata.

@@ -1,16 +1,16 @@
-//! Compares logs with the metadata ([`chronik_core::metadata::log_marks`]), and writes their identities.
+//! Compares logs with the metadata ([`chronik_core::metadata::log_identity`]), and writes their identities.
 //!
 //! The log of a replica that a reassignment adds gets its identity before it is used. All others get theirs soon after
 //! they were opened, so that the creation of a partition does not wait for that.
 
-use super::logs::{Found, Replica, unmarked};
+use super::logs::{Found, Replica, log_error};
 use super::strays::Unnamed;
 use super::{Engines, LogError};
 use bytes::Bytes;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::features::RELEASE;
-use chronik_core::metadata::log_marks::{LogMark, META_KEY, Stray, Verdict};
+use chronik_core::metadata::log_identity::{LogIdentity, META_KEY, Stray, Verdict};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Wal, WalError};
 use chronik_runtime::lock;
@@ -25,7 +25,7 @@ pub(super) struct Owner {
     /// `None` until the metadata contains the registration of this process. Until then it may lag, and no log is judged.
     metadata: Mutex<Option<(NodeId, Arc<Image>)>>,
     /// Open logs whose identities may be missing or outdated.
-    pub to_mark: Mutex<BTreeSet<LogId>>,
+    pub needing_identity: Mutex<BTreeSet<LogId>>,
     pub unnamed: Mutex<BTreeMap<LogId, Unnamed>>,
     /// The topics of the logs that the search has found and deleted: their identities are older than the metadata.
     pub left_topics: Mutex<BTreeSet<chronik_core::ids::TopicId>>,
@@ -35,13 +35,13 @@ pub(super) struct Owner {
     pub has_work: Notify,
 }
 
-pub(super) async fn read_mark(log: &dyn Wal) -> Result<Option<LogMark>, WalError> {
-    Ok(Pending::start(|done| log.meta_get(META_KEY, done)).await?.and_then(|bytes| LogMark::from_bytes(&bytes)))
+pub(super) async fn read_log_identity(log: &dyn Wal) -> Result<Option<LogIdentity>, WalError> {
+    Ok(Pending::start(|done| log.meta_get(META_KEY, done)).await?.and_then(|bytes| LogIdentity::from_bytes(&bytes)))
 }
 
 /// Durable on return.
-pub(super) async fn put_mark(log: &dyn Wal, mark: &LogMark) -> Result<(), WalError> {
-    Pending::start(|done| log.meta_put(vec![(META_KEY.to_owned(), Some(Bytes::from(mark.to_bytes())))], done)).await
+pub(super) async fn put_log_identity(log: &dyn Wal, identity: &LogIdentity) -> Result<(), WalError> {
+    Pending::start(|done| log.meta_put(vec![(META_KEY.to_owned(), Some(Bytes::from(identity.to_bytes())))], done)).await
 }
 
 fn is_empty(log: &dyn Wal) -> bool {
@@ -71,9 +71,9 @@ impl Engines {
         self.owner.has_work.notified().await;
     }
 
-    pub(super) fn judge(&self, id: LogId, mark: Option<&LogMark>, log: &dyn Wal) -> Verdict {
+    pub(super) fn judge(&self, id: LogId, identity: Option<&LogIdentity>, log: &dyn Wal) -> Verdict {
         let Some((node, image)) = self.metadata() else { return Verdict::Own };
-        let verdict = image.judge_log(node, id, mark, is_empty(log));
+        let verdict = image.judge_log(node, id, identity, is_empty(log));
         let may_be_newer = || !is_empty(log) && self.disk_state().is_some_and(|state| state.doubts_metadata);
         if verdict == Verdict::Removed && may_be_newer() { Verdict::Stray(Stray::Newer) } else { verdict }
     }
@@ -82,8 +82,8 @@ impl Engines {
     /// have been removed and added again between two images.
     pub fn is_own(&self, id: LogId) -> bool {
         let Some(log) = self.paired_log(id) else { return true };
-        let mark = lock(&self.replica(id).mark).clone();
-        self.judge(id, mark.as_ref(), &*log) == Verdict::Own
+        let identity = lock(&self.replica(id).identity).clone();
+        self.judge(id, identity.as_ref(), &*log) == Verdict::Own
     }
 
     /// Refuses logs that do not belong to the replica.
@@ -106,7 +106,7 @@ impl Engines {
                 Verdict::Own => {}
                 Verdict::Removed => is_removed = true,
                 Verdict::Stray(why) => {
-                    lock(&self.replica(id).mark).clone_from(&log.owner);
+                    lock(&self.replica(id).identity).clone_from(&log.owner);
                     return Err(LogError::Stray { engine: log.named.engine.clone(), why, is_new });
                 }
             }
@@ -117,35 +117,35 @@ impl Engines {
     /// Records the identity of the log that serves a replica, and writes the identity of a new replica's log.
     pub(super) async fn adopt(&self, id: LogId, replica: &Replica, serving: &Found) -> Result<(), LogError> {
         let new = self.metadata().filter(|(node, image)| serving.owner.is_none() && image.is_new_replica(*node, id));
-        let mark = new.and_then(|(node, image)| image.log_mark(node, id));
-        if let Some(mark) = &mark {
-            put_mark(&*serving.named.log, mark).await.map_err(|why| unmarked(id, why))?;
+        let identity = new.and_then(|(node, image)| image.log_identity(node, id));
+        if let Some(identity) = &identity {
+            put_log_identity(&*serving.named.log, identity).await.map_err(|why| log_error(id, why))?;
         }
-        *lock(&replica.mark) = mark.or_else(|| serving.owner.clone());
+        *lock(&replica.identity) = identity.or_else(|| serving.owner.clone());
         Ok(())
     }
 
     /// The open log of a replica with the identity that it lacks.
-    fn lacking_mark(&self, id: LogId) -> Option<(Arc<dyn Wal>, LogMark)> {
+    fn missing_identity(&self, id: LogId) -> Option<(Arc<dyn Wal>, LogIdentity)> {
         let ((node, image), log) = (self.metadata()?, self.paired_log(id).filter(|log| !log.is_retired())?);
-        let (wanted, has) = (image.log_mark(node, id)?, lock(&self.replica(id).mark).clone());
+        let (wanted, has) = (image.log_identity(node, id)?, lock(&self.replica(id).identity).clone());
         let is_own = image.judge_log(node, id, has.as_ref(), is_empty(&*log)) == Verdict::Own;
         (is_own && has.is_none_or(|has| !has.is_as_good_as(&wanted))).then_some((log, wanted))
     }
 
     /// The open logs that lack their identities: all with records, and then at most `empty_max` others.
-    pub fn to_mark(&self, empty_max: usize) -> Vec<LogId> {
+    pub(crate) fn needing_identity(&self, empty_max: usize) -> Vec<LogId> {
         if self.metadata().is_none() {
             return Vec::new();
         }
         let (mut logs, mut empty) = (Vec::new(), Vec::new());
-        lock(&self.owner.to_mark).retain(|id| {
+        lock(&self.owner.needing_identity).retain(|id| {
             let Some(is_empty) = self.paired_log(*id).map(|log| is_empty(&*log)) else { return false };
             // Thousands of new logs may wait, so they are not compared in each round.
             if is_empty && empty.len() == empty_max {
                 return true;
             }
-            let lacks = self.lacking_mark(*id).is_some();
+            let lacks = self.missing_identity(*id).is_some();
             if is_empty { &mut empty } else { &mut logs }.extend(lacks.then_some(*id));
             lacks
         });
@@ -154,12 +154,12 @@ impl Engines {
     }
 
     /// Writes the identity of a replica's open log, if it lacks it.
-    pub async fn mark(&self, id: LogId) -> Result<(), WalError> {
+    pub async fn write_log_identity(&self, id: LogId) -> Result<(), WalError> {
         let Some(replica) = lock(&self.replicas).get(&id).cloned() else { return Ok(()) };
-        let _turn = replica.turn.lock().await;
-        if let Some((log, mark)) = self.lacking_mark(id) {
-            put_mark(&*log, &mark).await?;
-            *lock(&replica.mark) = Some(mark);
+        let _guard = replica.exclusive.lock().await;
+        if let Some((log, identity)) = self.missing_identity(id) {
+            put_log_identity(&*log, &identity).await?;
+            *lock(&replica.identity) = Some(identity);
         }
         Ok(())
     }

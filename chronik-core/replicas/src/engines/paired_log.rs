@@ -10,7 +10,7 @@ pub(crate) use replacing::{Announced, BetweenReplacements, joined};
 
 use super::pairing::{Call, Caller, Outcome, Pairing, Timings};
 use bytes::Bytes;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::ids::Offset;
 use chronik_core::pending::{Done, Inbox, Pending, Started};
 use chronik_core::time::Timestamp;
@@ -32,12 +32,12 @@ pub struct NamedLog {
     pub engine: String,
     pub log: Arc<dyn Wal>,
     /// `engine` is its name.
-    pub place: Place,
+    pub location: LogLocation,
 }
 
 impl NamedLog {
-    pub(crate) fn new(place: Place, log: Arc<dyn Wal>) -> Self {
-        Self { engine: place.to_string(), log, place }
+    pub(crate) fn new(location: LogLocation, log: Arc<dyn Wal>) -> Self {
+        Self { engine: location.to_string(), log, location }
     }
 }
 
@@ -154,7 +154,7 @@ impl PairedLog {
     }
 
     /// Whether the log was closed, deleted or opened again.
-    pub fn is_retired(&self) -> bool {
+    pub(crate) fn is_retired(&self) -> bool {
         matches!(self.logs().second, Second::Retired(..))
     }
 
@@ -186,7 +186,7 @@ impl PairedLog {
     }
 
     /// The lowest offset from which the suffix was removed since the last call.
-    pub fn take_cut(&self) -> Option<Offset> {
+    pub(crate) fn take_cut(&self) -> Option<Offset> {
         lock(&self.changes).cut.take()
     }
 
@@ -207,7 +207,7 @@ impl PairedLog {
         let Second::Collecting(collected) = &logs.second else { return None };
         let (runs, _) = lock(collected).take()?;
         match &mut *lock(&self.changes) {
-            now if now.replacements.mark_failure.is_some() => return None,
+            now if now.replacements.flag_failure.is_some() => return None,
             now if (now.begun, now.ended) == (changes, changes) => now.pairings += 1,
             _ => return None,
         }
@@ -221,7 +221,7 @@ impl PairedLog {
     }
 
     /// Waits until both logs of a move durably hold all that was acknowledged. From then on, they hold all that will be.
-    pub async fn converge(&self) -> Result<(), WalError> {
+    pub(crate) async fn converge(&self) -> Result<(), WalError> {
         // Calls from before the pairing report ends that only the serving log has reached. They end before this sync.
         Pending::start(|done| self.sync(self.state().end, done)).await?;
         if let Logs { serving, second: Second::Paired(_, pairing) } = &*self.logs_mut() {
@@ -231,7 +231,7 @@ impl PairedLog {
     }
 
     /// Continues with the serving log alone. Must not be called during a handover.
-    pub fn unpair(&self) {
+    pub(crate) fn unpair(&self) {
         let mut logs = self.logs_mut();
         match &logs.second {
             Second::Retired(..) => return,

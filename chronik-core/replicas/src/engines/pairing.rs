@@ -206,7 +206,7 @@ impl Pairing {
     }
 
     /// Continues without the future or shadow log if it has not answered a call within this time after the serving log.
-    pub fn end_if_late(&self, limit: Duration) {
+    pub(crate) fn end_if_late(&self, limit: Duration) {
         let now = self.runtime.monotonic();
         let state = &mut *lock(&self.state);
         let is_late = |waiting: &Waiting| {

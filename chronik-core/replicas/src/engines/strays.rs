@@ -1,15 +1,15 @@
 //! The logs that the metadata does not name. Each is deleted if its deletion is proved, and otherwise kept and reported.
 
 use super::copies::Copies;
-use super::logs::{Unsynced, unmarked};
-use super::owner::put_mark;
+use super::logs::{Unsynced, log_error};
+use super::owner::put_log_identity;
 use super::{Engines, LogError};
 use chronik_core::causes::with_causes;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::Number;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::metadata::history::Standing;
-use chronik_core::metadata::log_marks::{Stray, Verdict};
+use chronik_core::metadata::log_identity::{Stray, Verdict};
 use chronik_core::partition::parts::{counterpart, is_checkpoint_log};
 use chronik_core::pending::Pending;
 use chronik_core::wal::{EngineError, OpenMode, OpenOptions};
@@ -37,13 +37,13 @@ impl Engines {
         let Some((node, image)) = self.metadata() else { return };
         self.forget_former_lost_ends(node, &image);
         let mut to_delete: Vec<&String> = self.orders.delete_logs.iter().collect();
-        self.forget_unnamed_places(|id| image.replica_of(node, id).is_some());
-        let (further, are_all_online) = self.further_places();
+        self.forget_unnamed_locations(|id| image.replica_of(node, id).is_some());
+        let (further, are_all_online) = self.further_locations();
         let mut knows_all = lock(&self.absent.engines).is_empty() && are_all_online;
-        for place in self.names().into_iter().map(Place::of_engine).chain(further) {
-            let Ok(engine) = self.engine(&place) else { continue };
+        for location in self.names().into_iter().map(LogLocation::of_engine).chain(further) {
+            let Ok(engine) = self.engine(&location) else { continue };
             let logs = engine.list().await.unwrap_or_else(|why| {
-                tracing::warn!(engine = %place, "former logs stay, because they cannot be listed: {}", with_causes(&why));
+                tracing::warn!(engine = %location, "former logs stay, because they cannot be listed: {}", with_causes(&why));
                 knows_all = false;
                 Vec::new()
             });
@@ -53,7 +53,7 @@ impl Engines {
                 } else if image.replica_of(node, id).is_none() {
                     let text = id.to_string();
                     to_delete.retain(|ordered| **ordered != text);
-                    self.note_unnamed(id, &place);
+                    self.record_unnamed(id, &location);
                 }
             }
         }
@@ -71,40 +71,40 @@ impl Engines {
         }
     }
 
-    fn note_unnamed(&self, id: LogId, place: &Place) {
+    fn record_unnamed(&self, id: LogId, location: &LogLocation) {
         let (replica, copies) = (self.replica(id), Copies::of(self, id));
-        let is_former = copies.former().contains(place);
-        Copies::of(self, id).leave(&replica, place);
-        lock(&replica.kept_by).insert(place.clone());
-        replica.has_spares.fetch_or(is_former || copies.listed().len() > 1, Ordering::Relaxed);
+        let is_former = copies.former().contains(location);
+        Copies::of(self, id).leave(&replica, location);
+        lock(&replica.kept_by).insert(location.clone());
+        replica.has_stale_copies.fetch_or(is_former || copies.listed().len() > 1, Ordering::Relaxed);
         let mut unnamed = lock(&self.owner.unnamed);
         let state = unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
         if self.orders.delete_logs.contains(&id.to_string()) {
             *state = Unnamed::Removed;
-            replica.has_spares.store(false, Ordering::Relaxed);
+            replica.has_stale_copies.store(false, Ordering::Relaxed);
             replica.has_followed_trims.store(true, Ordering::Relaxed);
         }
     }
 
     /// Lets [`Self::settle`] judge a former log on a disk, if the node no longer has its replica.
-    pub async fn note_unnamed_former(&self, id: LogId, disk: Number) {
+    pub(crate) async fn record_unnamed_former(&self, id: LogId, disk: Number) {
         let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
+        let _guard = replica.exclusive.lock().await;
         let is_unnamed = self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none());
         // Another log of the replica is judged or deleted first.
-        let is_alone = Copies::of(self, id).listed().iter().all(|place| place.disk() == Some(disk));
+        let is_alone = Copies::of(self, id).listed().iter().all(|location| location.disk() == Some(disk));
         if is_unnamed && is_alone && self.disk_state().is_some_and(|state| state.former.contains(&(id, disk))) {
-            self.note_unnamed(id, &Place::Disk(disk));
+            self.record_unnamed(id, &LogLocation::Disk(disk));
             self.owner.has_work.notify_one();
         }
     }
 
     /// Forgets the unnamed logs on a disk that is no longer online. They are found again if it returns.
-    pub(crate) fn forget_strays_in(&self, place: &Place) {
+    pub(crate) fn forget_strays_in(&self, location: &LogLocation) {
         self.owner.knows_all_unnamed.store(false, Ordering::SeqCst);
         let unnamed = Vec::from_iter(lock(&self.owner.unnamed).keys().copied());
-        for id in unnamed.into_iter().filter(|id| Copies::of(self, *id).listed().contains(place)) {
-            Copies::of(self, id).leave(&self.replica(id), place);
+        for id in unnamed.into_iter().filter(|id| Copies::of(self, *id).listed().contains(location)) {
+            Copies::of(self, id).leave(&self.replica(id), location);
             if Copies::of(self, id).listed().is_empty() {
                 lock(&self.owner.unnamed).remove(&id);
             }
@@ -137,34 +137,35 @@ impl Engines {
 
     /// Whether a deletion in the metadata is about another log with this id. Such a log is recorded as unnamed.
     pub(super) fn outlives_deletion(&self, id: LogId) -> bool {
-        let mark = lock(&self.replica(id).mark).clone();
-        let standing = mark.zip(self.metadata()).map(|(mark, (_, image))| image.standing(&mark.mark));
+        let identity = lock(&self.replica(id).identity).clone();
+        let standing =
+            identity.zip(self.metadata()).map(|(identity, (_, image))| image.standing(&identity.metadata_position));
         let mut unnamed = lock(&self.owner.unnamed);
         if matches!(standing, Some(Standing::Foreign | Standing::Rival)) {
             unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
             self.owner.has_work.notify_one();
         }
-        !matches!(unnamed.get(&id), None | Some(Unnamed::Removed | Unnamed::Kept(Stray::Unmarked)))
+        !matches!(unnamed.get(&id), None | Some(Unnamed::Removed | Unnamed::Kept(Stray::NoIdentity)))
     }
 
     /// Whether this node has deleted a log of this topic that an earlier process had left.
-    pub fn has_deleted_left_log(&self, topic: chronik_core::ids::TopicId) -> bool {
+    pub(crate) fn has_deleted_left_log(&self, topic: chronik_core::ids::TopicId) -> bool {
         lock(&self.owner.left_topics).contains(&topic)
     }
 
     /// Deletes an unnamed log, or decides to keep it. After an error it is still unsettled.
     pub async fn settle(&self, id: LogId) -> Result<(), LogError> {
         let replica = self.replica(id);
-        let _turn = replica.turn.lock().await;
+        let _guard = replica.exclusive.lock().await;
         // If the metadata names it now, the new replica removes it.
         let is_named = self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_some());
         let is_removed = match lock(&self.owner.unnamed).get(&id).filter(|_| !is_named) {
             None | Some(Unnamed::Kept(_)) => return Ok(()),
             Some(state) => matches!(state, Unnamed::Removed),
         };
-        let (places, mut kept) = (lock(&replica.kept_by).clone(), None);
-        for place in places {
-            let verdict = if is_removed { Ok(Verdict::Removed) } else { self.inspect(&place, id).await };
+        let (locations, mut kept) = (lock(&replica.kept_by).clone(), None);
+        for location in locations {
+            let verdict = if is_removed { Ok(Verdict::Removed) } else { self.inspect(&location, id).await };
             let verdict = verdict.inspect_err(|why| {
                 lock(&self.owner.unnamed).insert(id, Unnamed::Unchecked(with_causes(why)));
             });
@@ -172,26 +173,26 @@ impl Engines {
                 // The metadata has changed meanwhile.
                 Verdict::Own => return Ok(()),
                 Verdict::Stray(why) => {
-                    tracing::warn!(log = %id, engine = %place, "a log that the metadata does not name is kept: {why}");
+                    tracing::warn!(log = %id, engine = %location, "a log that the metadata does not name is kept: {why}");
                     kept = Some(why);
                 }
                 Verdict::Removed => {
                     lock(&self.owner.left_topics).extend((!is_removed).then_some(id.topic));
                     self.observer.iter().for_each(|observer| observer.removed(id));
-                    match Copies::of(self, id).remove_left(&replica, &place, false).await {
+                    match Copies::of(self, id).remove_left(&replica, &location, false).await {
                         Ok(()) | Err(LogError::Engine(EngineError::NotFound(_))) => {
-                            Copies::of(self, id).leave(&replica, &place)
+                            Copies::of(self, id).leave(&replica, &location)
                         }
                         Err(failure) => return Err(failure),
                     }
-                    tracing::info!(log = %id, engine = %place, "the log of a former replica was removed");
+                    tracing::info!(log = %id, engine = %location, "the log of a former replica was removed");
                 }
             }
         }
         if kept.is_none() {
             self.delete_checkpoint_log(id).await?;
             self.forget_created(id);
-            Copies::of(self, id).forget_places(true);
+            Copies::of(self, id).forget_locations(true);
             let mut replicas = lock(&self.replicas);
             // A third reference belongs to a task that waits for the replica's permit.
             if Arc::strong_count(&replica) == 2 && replicas.get(&id).is_some_and(|known| Arc::ptr_eq(known, &replica)) {
@@ -207,8 +208,8 @@ impl Engines {
     }
 
     /// Opens a log, compares its identity with the metadata, and closes it if it stays.
-    pub(super) async fn inspect(&self, place: &Place, id: LogId) -> Result<Verdict, LogError> {
-        let found = match self.open_marked(place, id, OPTIONS, Unsynced::Later).await {
+    pub(super) async fn inspect(&self, location: &LogLocation, id: LogId) -> Result<Verdict, LogError> {
+        let found = match self.open_with_role(location, id, OPTIONS, Unsynced::Later).await {
             Err(LogError::Engine(EngineError::NotFound(_))) => return Ok(Verdict::Removed),
             Err(LogError::Engine(damage @ EngineError::Corrupt { .. })) => {
                 return Ok(Verdict::Stray(Stray::Unreadable(damage.to_string())));
@@ -217,9 +218,11 @@ impl Engines {
         };
         let log = &*found.named.log;
         let verdict = self.judge(id, found.owner.as_ref(), log);
-        if let Some(mut mark) = found.owner.filter(|mark| !mark.was_newer && verdict == Verdict::Stray(Stray::Newer)) {
-            mark.was_newer = true;
-            put_mark(log, &mark).await.map_err(|why| unmarked(id, why))?;
+        if let Some(mut identity) =
+            found.owner.filter(|identity| !identity.was_newer && verdict == Verdict::Stray(Stray::Newer))
+        {
+            identity.was_newer = true;
+            put_log_identity(log, &identity).await.map_err(|why| log_error(id, why))?;
         }
         if verdict != Verdict::Removed {
             let _has_nothing_to_write = Pending::start(|done| log.close(done)).await;

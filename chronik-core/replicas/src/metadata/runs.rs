@@ -80,15 +80,15 @@ pub fn snapshot(image: &Image, now: Timestamp) -> Vec<Run> {
 
 /// Encodes the record that ends the log of this image.
 pub fn moved(image: &Image, now: Timestamp) -> Run {
-    mark(MOVED, image.position(), now)
+    sentinel(MOVED, image.position(), now)
 }
 
 /// Encodes the record that begins the log of an unfinished restore.
 pub fn restoring(now: Timestamp) -> Run {
-    mark(RESTORING, Position::default(), now)
+    sentinel(RESTORING, Position::default(), now)
 }
 
-fn mark(key: &[u8], Position { next, epoch }: Position, now: Timestamp) -> Run {
+fn sentinel(key: &[u8], Position { next, epoch }: Position, now: Timestamp) -> Run {
     let mut builder = Builder::new(now);
     builder.push(&RecordOut { key: Some(key), value: Some(&[]), ..RecordOut::default() });
     run(next, epoch, now, builder)

@@ -26,7 +26,7 @@ use tokio::sync::{mpsc, oneshot};
 pub const BATCH_BYTES: usize = 1 << 20;
 /// The maximum size of one change, without the states of partitions, brokers and undo. These grow with the cluster and
 /// not with the request: a fencing changes all partitions of its broker at once.
-pub const CHANGE_BYTES_MAX: usize = 8 << 20;
+pub(crate) const CHANGE_BYTES_MAX: usize = 8 << 20;
 /// The leader epoch of a log on a single node.
 const EPOCH: LeaderEpoch = LeaderEpoch(0);
 
@@ -428,7 +428,7 @@ pub fn measure(records: &[Record], bytes_max: usize) -> (usize, Outcome) {
 }
 
 /// The maximum overhead of a record in a batch.
-pub const RECORD_OVERHEAD_BYTES: usize = 24;
+pub(crate) const RECORD_OVERHEAD_BYTES: usize = 24;
 
 #[cfg(test)]
 mod tests {

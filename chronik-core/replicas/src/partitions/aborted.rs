@@ -2,7 +2,7 @@
 //! operator has run a scrub.
 
 use crate::engines::Engines;
-use crate::engines::notes::ABORTED_TRANSACTIONS;
+use crate::engines::state_files::ABORTED_TRANSACTIONS;
 use chronik_core::problems::coordinators::AbortedTransaction;
 use chronik_runtime::lock;
 use std::sync::Mutex;
@@ -34,14 +34,14 @@ impl Aborted {
     pub async fn change(&self, engines: &Engines, change: impl FnOnce(&mut Vec<AbortedTransaction>)) {
         let mut stored = self.stored.lock().await;
         if stored.is_none() {
-            let read: Vec<_> = engines.read_note(ABORTED_TRANSACTIONS).await.unwrap_or_default();
+            let read: Vec<_> = engines.read_state_file(ABORTED_TRANSACTIONS).await.unwrap_or_default();
             lock(&self.all).clone_from(&read);
             *stored = Some(read);
         }
         change(&mut lock(&self.all));
         let all = self.all();
-        let is_due = Some(&all) != stored.as_ref() || engines.is_note_damaged(ABORTED_TRANSACTIONS);
-        if is_due && engines.write_note(ABORTED_TRANSACTIONS, &all).await.is_ok() {
+        let is_due = Some(&all) != stored.as_ref() || engines.is_state_file_damaged(ABORTED_TRANSACTIONS);
+        if is_due && engines.write_state_file(ABORTED_TRANSACTIONS, &all).await.is_ok() {
             *stored = Some(all);
         }
     }

@@ -83,7 +83,7 @@ fn claim(next_us: &AtomicU64, now: Monotonic) -> bool {
 struct Moment(AtomicU64);
 
 impl Moment {
-    fn note(&self, since: Instant, at: Instant) {
+    fn record(&self, since: Instant, at: Instant) {
         let ns = at.saturating_duration_since(since).as_nanos();
         let ns = u64::try_from(ns).unwrap_or(u64::MAX).max(1);
         // Later callers have observed the same event later.
@@ -128,8 +128,8 @@ pub struct AppendedBatch {
 }
 
 impl SampledBatch {
-    fn note(&self, mark: &Moment, at: Instant) {
-        mark.note(self.arrival.first_byte, at);
+    fn record(&self, moment: &Moment, at: Instant) {
+        moment.record(self.arrival.first_byte, at);
     }
 
     /// Adds the durations of all stages, if the batch was acknowledged as requested.
@@ -283,16 +283,16 @@ impl AckSampler {
     }
 
     /// The queued batches are about to be written.
-    pub fn write_started(&self) {
+    pub(crate) fn write_started(&self) {
         if let Some(sampled) = self.open() {
-            sampled.note(&sampled.write_started, Instant::now());
+            sampled.record(&sampled.write_started, Instant::now());
         }
     }
 
     /// The log has written up to `end`.
     pub fn written(&self, end: Offset) {
         if let Some(sampled) = self.open().filter(|sampled| end >= sampled.next_offset) {
-            sampled.note(&sampled.written, Instant::now());
+            sampled.record(&sampled.written, Instant::now());
         }
         self.frame_written(end);
     }
@@ -300,7 +300,7 @@ impl AckSampler {
     /// The log has synced up to `end`.
     pub fn durable(&self, end: Offset) {
         if let Some(sampled) = self.open().filter(|sampled| end >= sampled.next_offset) {
-            sampled.note(&sampled.durable, Instant::now());
+            sampled.record(&sampled.durable, Instant::now());
         }
         self.frame_durable(end);
     }
@@ -324,10 +324,10 @@ impl AckSampler {
         let next = sampled.next_offset;
         let (written, durable) = leader.own_ends();
         if written >= next {
-            sampled.note(&sampled.written, since);
+            sampled.record(&sampled.written, since);
         }
         if durable >= next {
-            sampled.note(&sampled.durable, since);
+            sampled.record(&sampled.durable, since);
         }
         if sampled.awaited != Awaited::All {
             if leader.accepted_end() >= next {
@@ -337,10 +337,10 @@ impl AckSampler {
         }
         let is_committed = leader.high_watermark() >= next;
         if sampled.is_replicated && (is_committed || all_have(leader, me, sampled.durability, next)) {
-            sampled.note(&sampled.replicated, since);
+            sampled.record(&sampled.replicated, since);
         }
         if is_committed {
-            sampled.note(&sampled.committed, Instant::now());
+            sampled.record(&sampled.committed, Instant::now());
             self.is_open.store(false, Ordering::Release);
         }
     }
@@ -363,7 +363,7 @@ impl AckSampler {
         }
     }
 
-    pub fn awaits_frame(&self) -> bool {
+    pub(crate) fn awaits_frame(&self) -> bool {
         self.awaits_frame.load(Ordering::Acquire)
     }
 

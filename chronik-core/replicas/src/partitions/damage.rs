@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
 /// The reported offsets, and the damaged ranges, of one replica. Further ones are found after these are repaired.
-pub const PLACES_MAX: usize = 1_000;
+pub const DAMAGED_RANGES_MAX: usize = 1_000;
 
 /// The value of a log with two offsets of 8 bytes each: see [`skipped`].
 const SKIPPED_KEY: &str = "skipped.1";
@@ -28,7 +28,7 @@ pub async fn skipped(log: &dyn Wal) -> Result<Option<Range<Offset>>, WalError> {
     Ok(value.first_chunk().zip(value.last_chunk()).map(|(start, end)| offset(start)..offset(end)))
 }
 
-pub(crate) async fn note_skipped(log: &dyn Wal, range: Range<Offset>) -> Result<(), WalError> {
+pub(crate) async fn record_skipped(log: &dyn Wal, range: Range<Offset>) -> Result<(), WalError> {
     let known = skipped(log).await?.unwrap_or(range.clone());
     let value = [known.start.min(range.start), known.end.max(range.end)].map(|offset| offset.0.to_be_bytes()).concat();
     Pending::start(|done| log.meta_put(vec![(SKIPPED_KEY.into(), Some(value.into()))], done)).await
@@ -92,14 +92,14 @@ impl DamageList {
         let entry = entries.entry(log).or_default();
         entry.is_corrupt |= is_corrupt;
         let is_known = entry.ranges.iter().any(|range| range.contains(&offset));
-        if !is_known && entry.reported.len() < PLACES_MAX && entry.reported.insert(offset) {
+        if !is_known && entry.reported.len() < DAMAGED_RANGES_MAX && entry.reported.insert(offset) {
             entry.unchecked.insert(offset);
             entry.retry_at = None;
             self.has_work.notify_one();
         }
     }
 
-    pub fn note_waiting_follower(&self, log: LogId) {
+    pub(crate) fn record_waiting_follower(&self, log: LogId) {
         lock(&self.entries).entry(log).and_modify(|entry| entry.stops_follower = true);
     }
 
@@ -109,7 +109,7 @@ impl DamageList {
     }
 
     /// Like [`Self::holds`], if damage were reported now.
-    pub fn would_hold(&self, log: LogId) -> bool {
+    pub(crate) fn would_hold(&self, log: LogId) -> bool {
         self.is_served() && lock(&self.entries).get(&log).is_none_or(|entry| entry.state != Unrepaired::Refilling)
     }
 

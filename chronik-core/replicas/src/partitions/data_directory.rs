@@ -1,4 +1,4 @@
-//! Tests the data directory, also while the node is idle. [`chronik_core::vitals::data_directory`] judges the results.
+//! Tests the data directory, also while the node is idle. [`chronik_core::outlier::data_directory`] judges the results.
 //!
 //! | The test | The node |
 //! |---|---|
@@ -8,9 +8,9 @@
 
 use super::PartitionTable;
 use super::table::waits::Wait;
+use chronik_core::outlier::data_directory::{Fault, Tests};
+use chronik_core::outlier::storage::STALLED;
 use chronik_core::time::Monotonic;
-use chronik_core::vitals::data_directory::{Fault, Tests};
-use chronik_core::vitals::storage::STALLED;
 use chronik_runtime::lock;
 use std::io;
 use std::sync::{Arc, Mutex};

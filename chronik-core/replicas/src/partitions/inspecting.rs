@@ -1,12 +1,12 @@
 //! Checks a part of a log, in any storage engine.
 
 use crate::engines::Engines;
-use crate::partitions::damage::{PLACES_MAX, repairable};
+use crate::partitions::damage::{DAMAGED_RANGES_MAX, repairable};
 use chronik_core::causes::with_causes;
 use chronik_core::compaction::progress;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::pending::Pending;
-use chronik_core::wal::repair::{Damage, Inspected, Remains};
+use chronik_core::wal::repair::{CorruptData, Damage, Inspected};
 use chronik_core::wal::{Chunk, ReadRange, Wal, WalError};
 use chronik_runtime::Runtime;
 use futures_util::FutureExt;
@@ -34,7 +34,7 @@ pub struct Stored {
     /// The check gets only the processor time that everything else leaves.
     pub is_background: bool,
     /// The log is not on the disk of the serving one. The caller limits the time of its calls.
-    pub is_spare: bool,
+    pub is_stale_copy: bool,
 }
 
 /// Plug-ins report the causes of their errors as text.
@@ -50,7 +50,7 @@ impl Stored {
         job: impl FnOnce() -> Result<T, WalError> + Send + 'static,
     ) -> Result<T, WalError> {
         let job = self.runtime.blocking(job);
-        if self.is_spare { job.await } else { self.engines.unless_disk_fails(self.id, job).await? }
+        if self.is_stale_copy { job.await } else { self.engines.unless_disk_fails(self.id, job).await? }
     }
 
     /// `None` if the log was never compacted.
@@ -93,11 +93,11 @@ impl Stored {
     /// The damage in a range, without the damaged bytes.
     pub async fn survey(&self, mut range: Range<Offset>) -> Result<Vec<Damage>, WalError> {
         let mut found = Vec::new();
-        while found.len() < PLACES_MAX
+        while found.len() < DAMAGED_RANGES_MAX
             && let Some(piece) = self.next(&mut range).await?
         {
             if let Inspected::Damaged(mut damage) = piece {
-                if let Remains::Run { bytes, .. } = &mut damage.remains {
+                if let CorruptData::Run { bytes, .. } = &mut damage.corrupt_data {
                     std::mem::take(bytes);
                 }
                 found.push(damage);
@@ -116,26 +116,26 @@ impl Stored {
         }
         let end = self.log.state().written_end;
         // An engine may fail a whole read because of a later run.
-        let remains = match self.read(range.start..end).await {
+        let corrupt_data = match self.read(range.start..end).await {
             Ok(chunk) => return Ok(Inspected::Intact(chunk)),
-            Err(WalError::Corrupt { .. }) => Remains::Unknown,
-            Err(why @ WalError::Io(_)) if is_last_attempt && !lacks_resources(&why) => Remains::Unreadable,
+            Err(WalError::Corrupt { .. }) => CorruptData::Unknown,
+            Err(why @ WalError::Io(_)) if is_last_attempt && !lacks_resources(&why) => CorruptData::Unreadable,
             Err(why) => return Err(why),
         };
         if let Ok(chunk) = self.read_one(range.start..end).await {
             return Ok(Inspected::Intact(chunk));
         }
         let mut bad = range.start;
-        for _ in 0..if remains == Remains::Unknown { SINGLE_RUNS_MAX } else { 0 } {
+        for _ in 0..if corrupt_data == CorruptData::Unknown { SINGLE_RUNS_MAX } else { 0 } {
             // A read that ends inside the damaged run returns nothing, and succeeds.
             let next = first_after(bad..end, |upto| self.read_one(bad..upto).map(|read| read.is_err())).await;
             if next == end || self.read_one(next..end).await.is_ok() {
-                return Ok(Inspected::Damaged(Damage { offsets: range.start..next, remains }));
+                return Ok(Inspected::Damaged(Damage { offsets: range.start..next, corrupt_data }));
             }
             bad = next;
         }
         let good = first_after(bad..end, |from| self.read_one(from..end).map(|read| read.is_ok())).await;
-        Ok(Inspected::Damaged(Damage { offsets: range.start..good, remains }))
+        Ok(Inspected::Damaged(Damage { offsets: range.start..good, corrupt_data }))
     }
 
     /// Reads the first run, if it ends in the range.

@@ -25,7 +25,7 @@ impl List {
 
     /// Adds a replica unless its flag is set. Whoever takes the replica clears the flag.
     #[inline]
-    pub fn add_once(&self, id: LogId, is_listed: &AtomicBool) {
+    pub(crate) fn add_once(&self, id: LogId, is_listed: &AtomicBool) {
         if !is_listed.load(Ordering::SeqCst) && !is_listed.swap(true, Ordering::SeqCst) {
             self.add(id);
         }

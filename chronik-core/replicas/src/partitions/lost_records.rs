@@ -37,10 +37,10 @@ impl PartitionTable {
         let all = lock(&self.totals().lost_records).clone();
         let describe = |(id, range): (LogId, Range<Offset>)| {
             let topic = image.topic_by_id(id.topic)?;
-            let place = self.name_of(&self.engines().place(id, &topic.config.storage));
+            let location = self.name_of(&self.engines().location(id, &topic.config.storage));
             Some(PartitionLoss {
                 name: format!("{}-{}", topic.name, id.partition),
-                continues: Continues::Copy { node: node.0, place, kind: Kind::Serving },
+                continues: Continues::Copy { node: node.0, location, kind: Kind::Serving },
                 lost: std::iter::once(range.start.0..range.end.0).collect(),
                 reuses_offsets: !self.fills_lost_offsets(id, &range),
                 deleted_can_return: topic.config.cleanup_policy.compact,

@@ -18,7 +18,7 @@ pub(crate) use visit::Failures;
 
 pub use schedule::TASK;
 
-use super::table::kept::Kept;
+use super::table::soft_deleted::SoftDeletedLogs;
 use super::{Partition, PartitionTable};
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LogId, Offset};
@@ -29,7 +29,7 @@ use chronik_core::metadata::undo::{Hidden, Lowered};
 use chronik_core::partition::retention::{AppendTimes, Retention, Rolling, drop_old, is_outgrown, keep_newest};
 use chronik_core::partition::saving::Unsaved;
 use chronik_core::pending::Pending;
-use chronik_core::remote::cover::Term;
+use chronik_core::remote::redundancy::Term;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{SegmentInfo, SegmentTimes, Segmented, Survives, WalError};
 use chronik_runtime::lock;
@@ -84,7 +84,7 @@ impl Rules {
             // The oldest record of a coordinator may be the only one of its key. Snapshots trim these logs.
             deletes: limits.policy.delete && !topic.internal,
             lowered: topic.undo.lowered,
-            hidden: topic.undo.marks_of(log.partition).hidden,
+            hidden: topic.undo.state_of(log.partition).hidden,
             tiering: config.tiering,
             tier: image.tier(topic, log.partition),
         })
@@ -105,7 +105,7 @@ impl Rules {
     /// retention can be undone, the records that only it removes are hidden instead.
     pub fn hide_or_delete(
         &self,
-        (partition, kept): (&Arc<Partition>, &Kept),
+        (partition, soft_deleted): (&Arc<Partition>, &SoftDeletedLogs),
         status: &ReplicaStatus,
         [expired, formerly_expired]: [Offset; 2],
     ) -> Offset {
@@ -113,7 +113,7 @@ impl Rules {
         let start = shown.max(partition.mirrored().map_or(expired, |log| log.expiring(expired)));
         let deleted = if self.lowered.is_some() { start.min(formerly_expired) } else { start };
         if start > shown.max(deleted) {
-            kept.hide(partition.id(), Hidden { epoch: status.epoch, below: start });
+            soft_deleted.hide(partition.id(), Hidden { epoch: status.epoch, below: start });
         }
         deleted
     }
@@ -153,7 +153,7 @@ struct Known {
 
 impl Known {
     /// Records the topic's limits.
-    fn note_limits(&mut self, partition: &Partition, rules: &Rules) {
+    fn record_limits(&mut self, partition: &Partition, rules: &Rules) {
         let limits = (rules.retention, rules.deletes, rules.lowered, rules.tiering);
         self.is_outdated |= match self.limits.replace(limits) {
             Some(before) => before != limits,
@@ -176,12 +176,12 @@ fn logs_in_half_full_memory(table: &PartitionTable) -> BTreeSet<LogId> {
 
 /// Applies the limits if they have changed, or if the interval has passed.
 async fn retain_if_outdated(
-    replica @ (partition, _): (&Arc<Partition>, &Kept),
+    replica @ (partition, _): (&Arc<Partition>, &SoftDeletedLogs),
     rules: &Rules,
     known: &mut Known,
     now: Timestamp,
 ) -> Result<(), WalError> {
-    known.note_limits(partition, rules);
+    known.record_limits(partition, rules);
     known.is_outdated |= known.is_outdated_as_leader && partition.stored_status().leads;
     known.is_outdated |= has_erased_records(partition, rules);
     if known.is_outdated {
@@ -203,7 +203,7 @@ async fn retain_if_outdated(
 /// Deletes the records that have expired. Only on the leader: followers delete what their leader has deleted, if they have
 /// rolled their last segment, too.
 async fn retain(
-    (partition, kept): (&Arc<Partition>, &Kept),
+    (partition, soft_deleted): (&Arc<Partition>, &SoftDeletedLogs),
     rules: &Rules,
     known: &mut Known,
     now: Timestamp,
@@ -228,7 +228,7 @@ async fn retain(
             *below = expired_below(partition, &status, &limits, known, now).await?;
         }
     }
-    let start = rules.hide_or_delete((partition, kept), &status, expired);
+    let start = rules.hide_or_delete((partition, soft_deleted), &status, expired);
     if start > status.log_start {
         partition.trim(start).await?;
         log_removal(partition, start);
@@ -260,9 +260,9 @@ async fn trim_uploaded(
     let trims = partition.trims();
     let term = Term { epoch: status.epoch, generation: trims.generation.load(Ordering::Relaxed) };
     // A visit never waits for the store.
-    let cover = trims.cover.try_lock();
-    let allowed = match &cover {
-        Ok(cover) => cover.allows(pointer.start, term, partition.runtime().monotonic()),
+    let redundancy = trims.redundancy.try_lock();
+    let allowed = match &redundancy {
+        Ok(redundancy) => redundancy.allows(pointer.start, term, partition.runtime().monotonic()),
         Err(_) => pointer.start,
     };
     let start = wanted.min(allowed);
@@ -323,7 +323,7 @@ fn aged_in_hold(partition: &Partition, retention: &Retention, known: &mut Known)
     let runtime = partition.runtime();
     let age_ms_max = retention.age_ms_max.filter(|_| runtime.holds_expiry())?;
     let now_ms = i64::try_from(runtime.monotonic().0.as_millis()).ok()?;
-    known.appends_in_hold.note(Timestamp(now_ms), partition.log_state().end);
+    known.appends_in_hold.record(Timestamp(now_ms), partition.log_state().end);
     let end = known.appends_in_hold.end_before(Timestamp(now_ms.saturating_sub(age_ms_max)))?;
     Some((end, runtime.expiry_time_without_holds()))
 }
@@ -344,7 +344,7 @@ async fn set_append_times(partition: &Partition, segments: &mut [SegmentInfo], k
         let written =
             times(partition, segment.base).await.last_append.map(|time| time.max(partition.clock_behind_until()));
         segment.max_timestamp = written.unwrap_or_else(|| {
-            known.appends.note(now, partition.log_state().end);
+            known.appends.record(now, partition.log_state().end);
             known.appends.all_below(segment.end).unwrap_or(now)
         });
     }
@@ -363,7 +363,7 @@ async fn expired_by_age(
     let Some(age_ms_max) = retention.age_ms_max else { return Ok(state.start) };
     let horizon = Timestamp(expiry_time.0.saturating_sub(age_ms_max));
     if state.max_timestamp == Timestamp::NONE {
-        known.appends.note(now, state.end);
+        known.appends.record(now, state.end);
         return Ok(known.appends.end_before(horizon).unwrap_or(state.start));
     }
     let young = Pending::start(|done| partition.log().offset_for_timestamp(horizon, done)).await?;

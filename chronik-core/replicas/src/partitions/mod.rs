@@ -12,7 +12,7 @@
 //! - `removed`: saves truncated records if they may have been acknowledged.
 //! - `unrecorded_losses`: tells the controller of losses of only copies. `aborted`: the transactions whose outcome was lost.
 //! - `watermarks`: stores the high watermarks of all replicas in one file.
-//! - [`second_logs`]: shadows, and moves to another storage engine or disk.
+//! - [`future_logs`]: shadows, and moves to another storage engine or disk.
 //! - [`throttle`]: limits the rate of replicas that catch up.
 //! - `totals`: the budgets and lists of all replicas together. `send_budget`: the memory for records on their way to followers.
 //! - [`timer`]: the timer of a partition's next deadline.
@@ -38,24 +38,24 @@
 
 mod aborted;
 pub mod ack_latency;
+pub mod coalescing;
 pub mod compaction;
-pub mod cover;
 pub mod damage;
 pub mod data_directory;
 pub mod disks;
-pub mod gathering;
+pub mod future_logs;
 pub mod inspecting;
 pub mod inventory;
 mod lists;
 mod lost_records;
 pub mod maintenance;
 pub mod partition;
+pub mod quarantine;
 pub mod recovery;
-pub mod remains;
+pub mod redundancy;
 pub mod removed;
-pub mod second_logs;
 mod send_budget;
-mod spares;
+mod stale_copies;
 pub mod table;
 pub mod throttle;
 pub mod timer;
@@ -64,8 +64,7 @@ mod unrecorded_losses;
 pub mod watch;
 pub mod watermarks;
 
-pub use partition::Partition;
-pub use partition::{Unreadable, Uploaded};
+pub use partition::{Partition, Unreadable, Uploaded};
 pub use table::PartitionTable;
 
 /// The replication channel of a single broker.

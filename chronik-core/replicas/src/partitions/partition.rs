@@ -8,12 +8,12 @@
 //! is released, except messages to other nodes: these are sent under the lock, since receivers rely on their order.
 //!
 //! **Lock order.** No two locks are held at the same time, except the driver's and then one of these: the watchers',
-//! those of the channel, those of the node's [`Totals`], or that of the [`AckSampler`]. The lock of [`turns`] is taken before the driver's.
+//! those of the channel, those of the node's [`Totals`], or that of the [`AckSampler`]. The lock of [`append_queue`] is taken before the driver's.
 //!
 //! - [`appending`]: batches and markers for the log of a leader.
 //! - [`effects`]: the effects of the driver.
 //! - [`compacting`]: what compaction needs.
-//! - [`turns`]: the order of transactional batches while their transaction is being verified.
+//! - [`append_queue`]: the order of transactional batches while their transaction is being verified.
 //! - [`completions`]: the queue of the log's completions.
 //! - [`listing`]: the lists and totals of the node.
 //! - [`mirrored`]: batches of another cluster, and the records that a return needs.
@@ -23,6 +23,7 @@
 //! - [`truncation`]: truncating, trimming and rolling the log, and checkpoints.
 //! - [`undo`]: hidden records, and closing the log of a deleted topic.
 
+pub mod append_queue;
 mod appending;
 mod compacting;
 mod completions;
@@ -34,16 +35,14 @@ mod offline;
 mod receiving;
 mod tier;
 mod truncation;
-pub mod turns;
 mod undo;
 
 pub use self::appending::AppendOptions;
 pub use self::completions::complete_together;
-pub use self::tier::Source;
-pub use self::tier::{Unreadable, Uploaded};
+pub use self::tier::{Source, Unreadable, Uploaded};
 
+use self::append_queue::AppendQueue;
 use self::completions::{Completions, DurableInbox, ReadInbox, WrittenInbox};
-use self::turns::Turns;
 use super::ack_latency::{AckSampler, Sampling};
 use super::throttle::Throttling;
 use super::timer::Timer;
@@ -53,7 +52,7 @@ use chronik_core::compaction::skipping::EMPTY_BATCH_BYTES;
 use chronik_core::driver::{Environment, Inboxes, Part, PartitionDriver, ReplicaStatus, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::remote::Pointer;
-use chronik_core::metadata::undo::Marks;
+use chronik_core::metadata::undo::UndoState;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::flush::Flush;
 use chronik_core::partition::follower::Phase;
@@ -91,7 +90,7 @@ pub struct PartitionContext {
     pub sampling: Arc<Sampling>,
     pub runtime: Runtime,
     /// Notified when a log has refused records because there is no free space.
-    pub no_room: Arc<Notify>,
+    pub no_space: Arc<Notify>,
     /// Observes the replicas, in the simulator.
     pub observer: Option<Arc<dyn Observer>>,
 }
@@ -99,8 +98,8 @@ pub struct PartitionContext {
 impl PartitionContext {
     /// A context with the default limits, and without an observer.
     pub fn new(node: NodeId, channel: Arc<dyn ReplicationChannel>, runtime: Runtime) -> Self {
-        let (throttling, totals, sampling, no_room) = Default::default();
-        Self { node, channel, throttling, totals, sampling, runtime, no_room, observer: None }
+        let (throttling, totals, sampling, no_space) = Default::default();
+        Self { node, channel, throttling, totals, sampling, runtime, no_space, observer: None }
     }
 }
 
@@ -125,13 +124,13 @@ pub struct Partition {
     damaged: AtomicBool,
     /// The log has missed tombstones that its leader has removed.
     stale: AtomicBool,
-    /// See [`Self::note_missing_segments`].
+    /// See [`Self::record_missing_segments`].
     missing_below: AtomicI64,
     /// This broker is dropping the replica. Fetch requests must check the metadata for the reason.
     closed: AtomicBool,
     context: PartitionContext,
     observer: Option<Box<dyn ReplicaObserver>>,
-    turns: Turns,
+    append_queue: AppendQueue,
     /// The timer of the driver's next deadline.
     timer: Timer,
     /// Held while a checkpoint is saved and while the log is truncated: a checkpoint from before a truncation must not
@@ -142,7 +141,7 @@ pub struct Partition {
     /// Bytes appended since the last checkpoint.
     uncheckpointed_bytes: AtomicU64,
     truncations: AtomicU64,
-    marks: Mutex<Marks>,
+    undo_state: Mutex<UndoState>,
     outcomes: Mutex<Arc<Outcomes>>,
     /// `marks` hides records. Readable without a lock.
     hides: AtomicBool,
@@ -212,13 +211,13 @@ impl Partition {
             closed: AtomicBool::new(false),
             context,
             observer,
-            turns: Turns::default(),
+            append_queue: AppendQueue::default(),
             timer: Timer::default(),
             saving: tokio::sync::Mutex::new(()),
             incoming: tokio::sync::Mutex::new(None),
             uncheckpointed_bytes: AtomicU64::new(0),
             truncations: AtomicU64::new(0),
-            marks: Mutex::default(),
+            undo_state: Mutex::default(),
             outcomes: Mutex::default(),
             hides: AtomicBool::new(false),
             tier: Mutex::default(),
@@ -231,7 +230,7 @@ impl Partition {
             listed: Default::default(),
             first_limits: OnceLock::new(),
         });
-        partition.note_durability(durability, flush);
+        partition.record_durability(durability, flush);
         // Completions that arrived earlier are still in the queue.
         let _ = partition.completions.partition.set(Arc::downgrade(&partition));
         partition.completions.scheduled.store(false, Ordering::Release);
@@ -365,7 +364,7 @@ impl Partition {
         }
     }
 
-    fn note_durability(&self, durability: Durability, flush: Flush) {
+    fn record_durability(&self, durability: Durability, flush: Flush) {
         self.ack_sampler.set_durability(durability, flush);
         if let Some(segmented) = self.log.segmented() {
             segmented.set_syncs_each_append(durability == Durability::Fsync);
@@ -377,7 +376,7 @@ impl Partition {
 
     /// Gives this replica a role in a new epoch.
     pub fn become_role(self: &Arc<Self>, next: RoleChange) {
-        self.note_durability(next.durability, next.flush);
+        self.record_durability(next.durability, next.flush);
         let is_via_store = |former| self.context.channel.is_via_store(former, self.id);
         self.change(|driver, now| driver.become_role_after_stream(next, now, is_via_store));
         self.write();
@@ -406,7 +405,7 @@ impl Partition {
     }
 
     pub fn set_durability(self: &Arc<Self>, durability: Durability, flush: Flush) {
-        self.note_durability(durability, flush);
+        self.record_durability(durability, flush);
         self.change(|driver, now| driver.set_durability(durability, flush, now));
     }
 
@@ -464,10 +463,10 @@ impl Partition {
     /// The in-sync set to request from the controller now; see [`PartitionDriver::next_in_sync_request`].
     pub fn next_in_sync_request(
         self: &Arc<Self>,
-        hindered: &BTreeSet<NodeId>,
+        blocked: &BTreeSet<NodeId>,
         may_join: impl Fn(NodeId) -> bool,
     ) -> Option<InSyncRequest> {
-        self.change(|driver, now| driver.next_in_sync_request(now, hindered, may_join))
+        self.change(|driver, now| driver.next_in_sync_request(now, blocked, may_join))
     }
 
     /// See [`PartitionDriver::next_synced_request`].

@@ -18,12 +18,12 @@ use crate::engines::removed_files::RemovedFiles;
 use crate::metadata::settings::absolute;
 use bytes::Bytes;
 use chronik_core::causes::with_causes;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::Image;
 use chronik_core::partition::removed::{
-    DIRECTORY, Inventory, NODE_BYTES_MAX, OverLimit, RemovedRange, encode, has_markers, has_room_to_spare,
+    DIRECTORY, Inventory, NODE_BYTES_MAX, OverLimit, RemovedRange, encode, has_ample_space, has_markers,
 };
 use chronik_core::problems::findings::RemovedRecords;
 use chronik_core::repair::{in_words, joined};
@@ -100,7 +100,7 @@ impl Removed {
         lock(&self.disks).get(file).copied().unwrap_or(DATA_DIRECTORY)
     }
 
-    pub fn has_files_on(&self, further_disk: Number) -> bool {
+    pub(crate) fn has_files_on(&self, further_disk: Number) -> bool {
         lock(&self.disks).values().any(|disk| *disk == further_disk)
     }
 
@@ -228,7 +228,7 @@ impl<'a> Keeper<'a> {
     async fn store(&self, disk: Number, file: RemovedRange, content: Bytes) -> Result<(), KeepError> {
         let engine = match disk {
             DATA_DIRECTORY => self.engines.for_metadata().clone(),
-            _ => self.engines.engine(&Place::Disk(disk)).map_err(|why| io::Error::other(with_causes(&why)))?,
+            _ => self.engines.engine(&LogLocation::Disk(disk)).map_err(|why| io::Error::other(with_causes(&why)))?,
         };
         let usage = self.on_disk(disk, move |_| Ok(engine.usage())).await?;
         let bytes = content.len() as u64;
@@ -236,8 +236,7 @@ impl<'a> Keeper<'a> {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         let device = usage.device_total_bytes.zip(usage.device_free_bytes);
-        let is_unlimited =
-            self.node_bytes_max == NODE_BYTES_MAX && device.is_some_and(|it| has_room_to_spare(it, bytes));
+        let is_unlimited = self.node_bytes_max == NODE_BYTES_MAX && device.is_some_and(|it| has_ample_space(it, bytes));
         lock(&self.removed.inventory).add(file, bytes, (!is_unlimited).then_some(self.node_bytes_max))?;
         lock(&self.removed.disks).extend((disk != DATA_DIRECTORY).then_some((file, disk)));
         let written = self.on_disk(disk, move |files| files.write(&file.file_name(), &content)).await;
@@ -285,7 +284,7 @@ impl<'a> Keeper<'a> {
     async fn erase(&self, image: &Image) -> io::Result<()> {
         let _permits = self.removed.writing.acquire_many(WRITING_MAX).await;
         let all = Vec::from_iter(lock(&self.removed.inventory).0.keys().copied());
-        let exists = |topic: &TopicId| image.existing_or_kept(*topic).is_some();
+        let exists = |topic: &TopicId| image.existing_or_soft_deleted(*topic).is_some();
         let is_known = |topic: &TopicId| exists(topic) || self.engines.has_deleted_left_log(*topic);
         lock(&self.removed.known_topics).extend(all.iter().map(|file| file.log.topic).filter(is_known));
         for file in all {
@@ -314,7 +313,7 @@ impl<'a> Keeper<'a> {
         };
         let mut inventory = Inventory(self.on_disk(DATA_DIRECTORY, list).await?.into_iter().collect());
         let (mut disks, mut listed_disks) = (BTreeMap::new(), BTreeSet::new());
-        for disk in self.engines.further_places().0.iter().filter_map(Place::disk) {
+        for disk in self.engines.further_locations().0.iter().filter_map(LogLocation::disk) {
             let is_empty = !self.removed.has_files_on(disk) && lock(&self.removed.listed_disks).contains(&disk);
             let Ok(listed) = (if is_empty { Ok(Vec::new()) } else { self.on_disk(disk, list).await }) else { continue };
             listed_disks.insert(disk);

@@ -134,8 +134,8 @@ impl Pool {
         self.waiting.fetch_add(1, SeqCst);
         waiting.share.waiting.fetch_add(1, SeqCst);
         queues.arrivals += 1;
-        let place = (urgency, queues.arrivals);
-        queues.by_node.entry(to).or_default().insert(place, waiting);
+        let priority = (urgency, queues.arrivals);
+        queues.by_node.entry(to).or_default().insert(priority, waiting);
         let has_task = std::mem::replace(&mut queues.has_task, true);
         drop(queues);
         if has_task { self.changed.notify_one() } else { runtime.spawn(self.clone().serve(runtime.tasks().clone())) }
@@ -186,7 +186,7 @@ struct Access {
 }
 
 impl Access {
-    fn place_of(&mut self, to: NodeId) -> usize {
+    fn index_of(&mut self, to: NodeId) -> usize {
         self.peers.iter().position(|(node, _)| *node == to).unwrap_or_else(|| {
             self.peers.push((to, self.budget.peer(to)));
             self.peers.len() - 1
@@ -196,8 +196,8 @@ impl Access {
 
 impl SendBudget for Access {
     fn ask(&mut self, to: NodeId, urgency: Urgency, bytes: u64) -> Option<Permit> {
-        let place = self.place_of(to);
-        let (_, peer) = &self.peers[place];
+        let index = self.index_of(to);
+        let (_, peer) = &self.peers[index];
         let share = if urgency == Urgency::InSync { &peer.in_sync } else { &peer.catch_up };
         if share.waiting.load(SeqCst) == 0 && share.has_room() {
             return Some(share.permit(urgency, bytes));
@@ -208,8 +208,8 @@ impl SendBudget for Access {
     }
 
     fn ask_for_file(&mut self, to: NodeId) -> Option<Permit> {
-        let place = self.place_of(to);
-        let files = &self.peers[place].1.files;
+        let index = self.index_of(to);
+        let files = &self.peers[index].1.files;
         files.has_room().then(|| files.permit(Urgency::CatchUp, 1))
     }
 }

@@ -2,10 +2,10 @@
 //!
 //! The metadata defines the replicas and their roles; [`PartitionTable::assign`] and [`PartitionTable::delete`] apply
 //! it. Logs that the metadata does not name are deleted only if their identities prove a committed deletion: see
-//! [`marking`].
+//! [`identities`].
 //!
 //! Failed logs, and logs that could not be opened, are reopened automatically: see [`reopening`]. Those of deleted
-//! topics stay for some time: see [`kept`].
+//! topics stay for some time: see [`soft_deleted`].
 //!
 //! **Sessions.** Each replica knows all sessions with other nodes from its creation: replicas are added and sessions
 //! are reported under the same lock.
@@ -13,22 +13,22 @@
 mod backlog;
 mod disks;
 mod former_end;
-pub mod kept;
-pub mod marking;
+pub mod identities;
 mod offline_reports;
 mod open_replicas;
 mod opening;
 pub mod refused;
 pub mod reopening;
 mod shortened;
+pub mod soft_deleted;
 pub mod waits;
 
 use self::open_replicas::OpenReplicas;
 use super::Partition;
-use super::cover::Covers;
+use super::future_logs::FutureLogs;
 use super::partition::PartitionContext;
-use super::second_logs::SecondLogs;
-use super::spares::Spares;
+use super::redundancy::RedundancyChecker;
+use super::stale_copies::StaleCopies;
 use super::throttle::Throttling;
 use super::totals::Totals;
 use crate::engines::{Engines, LogError};
@@ -38,7 +38,7 @@ use chronik_core::driver::{Part, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset, ProducerId, TopicId};
 use chronik_core::metadata::remote::Pointer;
 use chronik_core::metadata::second_engine::SecondEngine;
-use chronik_core::metadata::undo::Marks;
+use chronik_core::metadata::undo::UndoState;
 use chronik_core::names::TRANSACTION_STATE;
 use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::partition::outcomes::Outcomes;
@@ -51,9 +51,9 @@ use chronik_runtime::{Runtime, lock};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
-use kept::Kept;
 use opening::{Opened, Opening, Terms, open_log};
 use reopening::Retries;
+use soft_deleted::SoftDeletedLogs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -84,7 +84,7 @@ pub struct Assignment {
     pub may_create: bool,
     /// The partition has no other replica.
     pub is_only_copy: bool,
-    pub marks: Marks,
+    pub undo_state: UndoState,
     pub outcomes: Arc<Outcomes>,
     pub tier: Option<Pointer>,
     pub mirrored: Option<MirroredLog>,
@@ -125,11 +125,11 @@ impl OpenError {
 /// The replicas of one broker.
 pub struct PartitionTable {
     engines: Arc<Engines>,
-    pub second_logs: Arc<SecondLogs>,
-    pub kept: Kept,
-    pub covers: Arc<Covers>,
-    pub(super) spares: Arc<Spares>,
-    pub remains: super::remains::KnownRemains,
+    pub future_logs: Arc<FutureLogs>,
+    pub soft_deleted: SoftDeletedLogs,
+    pub redundancy_checker: Arc<RedundancyChecker>,
+    pub(super) stale_copies: Arc<StaleCopies>,
+    pub quarantine: super::quarantine::KnownQuarantinedLogs,
     context: PartitionContext,
     replicas: RwLock<OpenReplicas>,
     /// Logs that were opened without records that had been committed.
@@ -161,15 +161,21 @@ impl PartitionTable {
     pub fn new(engines: Arc<Engines>, context: PartitionContext) -> Self {
         engines.runtime.get_or_init(|| context.runtime.clone());
         context.totals.engines.get_or_init(|| Arc::downgrade(&engines));
-        let covers = Arc::new(Covers::new(engines.clone(), context.runtime.clone(), context.totals.clone()));
-        let spares = Spares::new(engines.clone(), context.runtime.clone(), context.totals.clone(), covers.clone());
+        let redundancy_checker =
+            Arc::new(RedundancyChecker::new(engines.clone(), context.runtime.clone(), context.totals.clone()));
+        let stale_copies = StaleCopies::new(
+            engines.clone(),
+            context.runtime.clone(),
+            context.totals.clone(),
+            redundancy_checker.clone(),
+        );
         Self {
-            second_logs: SecondLogs::new(engines.clone(), context.runtime.clone(), spares.clone()),
-            covers,
-            spares,
-            remains: Default::default(),
+            future_logs: FutureLogs::new(engines.clone(), context.runtime.clone(), stale_copies.clone()),
+            redundancy_checker,
+            stale_copies,
+            quarantine: Default::default(),
             engines,
-            kept: Kept::default(),
+            soft_deleted: SoftDeletedLogs::default(),
             context,
             replicas: RwLock::default(),
             damaged: Mutex::default(),
@@ -313,10 +319,11 @@ impl PartitionTable {
                     }
                     self.remove(id);
                 }
-                let (kept, now) = (self.kept.get(id), self.context.runtime.wall());
+                let (soft_deleted, now) = (self.soft_deleted.get(id), self.context.runtime.wall());
                 let known_end = self.known_end(id);
-                let open =
-                    async move { known_end.reach(open_log(engines, wanted, how, kept, terms, now).await?, now).await };
+                let open = async move {
+                    known_end.reach(open_log(engines, wanted, how, soft_deleted, terms, now).await?, now).await
+                };
                 opening.push(self.context.runtime.spawn_with_result(async move { (id, open.await) }));
             }
             let now = self.context.runtime.monotonic();
@@ -393,16 +400,16 @@ impl PartitionTable {
             && (has_open || wanted.topic == TRANSACTION_STATE)
             && let Some((_, image)) = self.engines.metadata()
         {
-            self.note_loss(id, &image);
+            self.add_unrecorded_loss(id, &image);
         }
         if matches!(offline_until, Some(OfflineUntil::Attached)) && !opened.replaces_stale {
-            self.note_refill(&wanted, recovered.log.end);
+            self.record_refill(&wanted, recovered.log.end);
         }
         skipped.into_iter().for_each(|offset| self.totals().damage.report(id, offset, true));
         lock(&self.unopened).remove(&id);
         lock(&self.retries).forget(id);
         lock(&self.retries).former_ends.extend(former_end.map(|end| (id, end)));
-        self.kept.forget(id);
+        self.soft_deleted.forget(id);
         if recovered.is_damaged() {
             tracing::error!(
                 topic = wanted.topic,
@@ -423,17 +430,17 @@ impl PartitionTable {
         let topic = (topic, storage, metrics);
         let partition = Partition::open(id, topic, log, recovered, role_change, known, context);
         partition.add_uncheckpointed(replayed_bytes);
-        partition.set_marks(wanted.marks, wanted.outcomes.clone());
+        partition.set_undo_state(wanted.undo_state, wanted.outcomes.clone());
         partition.set_tier(wanted.tier);
         partition.set_mirrored(wanted.mirrored);
-        partition.note_missing_segments(wanted.is_only_copy);
+        partition.record_missing_segments(wanted.is_only_copy);
         offline_until.into_iter().for_each(|until| partition.stay_offline(until));
         let previous = replicas.insert(id, partition.clone());
         drop(replicas);
         drop(sessions);
         partition.list_watermark();
         partition.end_after_restore();
-        self.second_logs.assign(&wanted, &partition);
+        self.future_logs.assign(&wanted, &partition);
         self.catch_up(&mut backlog, &partition, &wanted);
         drop(backlog);
         if let Some(previous) = previous {
@@ -542,7 +549,7 @@ impl PartitionTable {
         lock(&self.unopened).remove(&id);
         lock(&self.wanted).remove(&id);
         lock(&self.retries).forget(id);
-        self.second_logs.forget(id);
+        self.future_logs.forget(id);
         self.totals().refusing.remove(id);
         self.totals().hiding.remove(id);
         self.totals().watermarks.forget(id);
@@ -574,10 +581,10 @@ impl PartitionTable {
             // Logs that are being opened must not be changed after the engines have closed.
             self.is_stopping.store(true, Ordering::Relaxed);
             let _guard = self.assigning.lock().await;
-            self.second_logs.forget_all();
+            self.future_logs.forget_all();
             // The next start would keep those that have no identities yet.
             self.delete_next(usize::MAX).await;
-            self.mark(self.engines.to_mark(0), STOPPING_MAX).await;
+            self.write_identities(self.engines.needing_identity(0), STOPPING_MAX).await;
             let save = |partition: Arc<Partition>| async move {
                 if partition.uncheckpointed_bytes() > 0
                     && let Err(failure) = partition.save_checkpoint().await

@@ -6,7 +6,7 @@ mod small_files;
 
 use super::partition::PartitionContext;
 use super::table::Assignment;
-use super::{NoPeers, Partition, PartitionTable, gathering, maintenance};
+use super::{NoPeers, Partition, PartitionTable, coalescing, maintenance};
 use crate::engines::Engines;
 use chronik_core::batch::{Builder, CheckedBatch, RecordOut};
 use chronik_core::driver::{Part, RoleChange};
@@ -76,7 +76,7 @@ pub(super) fn assignment() -> Assignment {
         is_replaceable: false,
         may_create: true,
         is_only_copy: true,
-        marks: Default::default(),
+        undo_state: Default::default(),
         outcomes: Default::default(),
         tier: None,
         mirrored: None,
@@ -245,7 +245,7 @@ async fn changed_limits_apply_within_seconds_and_keep_what_is_within_them() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn changed_limits_apply_as_soon_as_a_full_disk_has_room() {
+async fn changed_limits_apply_as_soon_as_a_full_disk_has_space() {
     let (clock, limits) = (Clock::start(), Arc::new(std::sync::Mutex::new(Retention::default())));
     let engine = Arc::new(FailingEngine::new(Arc::new(MemoryEngine::new(1 << 20))));
     let current = limits.clone();
@@ -398,7 +398,7 @@ async fn log_start_is_correct_after_a_partly_failed_trim() {
 }
 
 #[tokio::test]
-async fn gathered_writes_wait_for_the_end_of_the_poll_or_for_enough_bytes() {
+async fn coalesced_writes_wait_for_the_end_of_the_poll_or_for_enough_bytes() {
     // A real sync thread also writes queued batches. These threads run only on request.
     let (clock, threads) = (Clock::start(), SimThreads::new(1));
     let (_engine, partitions) = on_sim_disk(&threads, clock, single_replica(), 1);
@@ -407,10 +407,10 @@ async fn gathered_writes_wait_for_the_end_of_the_poll_or_for_enough_bytes() {
         let mut builder = Builder::new(clock.wall());
         builder.push(&RecordOut { value: Some(b"v"), ..RecordOut::default() });
         partition.append(CheckedBatch::trusted(builder.build()), Acks::All, clock.now()).expect("appended");
-        gathering::write_soon(partition.clone(), bytes);
+        coalescing::write_soon(partition.clone(), bytes);
         partition.log_state().written_end.0
     };
     assert_eq!(written_after_append(1), 1, "outside of a poll");
-    assert_eq!(gathering::during(|| [1, 1, 1 << 20, 1].map(written_after_append)), [1, 1, 4, 4]);
+    assert_eq!(coalescing::during(|| [1, 1, 1 << 20, 1].map(written_after_append)), [1, 1, 4, 4]);
     assert_eq!(partition.status().high_watermark, Offset(5));
 }

@@ -50,9 +50,9 @@ pub struct Totals {
     pub(super) waiting: List,
     pub longest_wait: Mutex<Option<Wait>>,
     pub data_directory: super::data_directory::DataDirectory,
-    /// See [`chronik_core::vitals::clock::behind_until`].
+    /// See [`chronik_core::outlier::clock::behind_until`].
     pub clock_behind_until: Mutex<Timestamp>,
-    /// See [`chronik_core::vitals::release::Doubt::has_lost_controller`].
+    /// See [`chronik_core::outlier::release::Doubt::has_lost_controller`].
     pub has_lost_controller: AtomicBool,
     /// For the checkpoint logs. Set by the table of the replicas.
     pub(super) engines: OnceLock<Weak<Engines>>,

@@ -26,7 +26,7 @@ impl UnrecordedLosses {
 
 impl PartitionTable {
     /// The log may lack records. Call it before the replica leads.
-    pub(crate) fn note_loss(&self, log: LogId, image: &Image) {
+    pub(crate) fn add_unrecorded_loss(&self, log: LogId, image: &Image) {
         let has_transactions = image.topic(TRANSACTION_STATE).is_some() && image.feature_level(RELEASE) >= RELEASE_0_6;
         let state = image.partition(log.topic, log.partition).filter(|state| state.is_only_copy(self.node()));
         if let Some(state) = state.filter(|_| has_transactions) {
@@ -35,7 +35,7 @@ impl PartitionTable {
     }
 
     /// Records the losses that the start has found before it had the metadata.
-    pub fn note_losses_of_start(&self, image: &Image) {
+    pub fn add_losses_of_start(&self, image: &Image) {
         let states = image
             .topic(TRANSACTION_STATE)
             .into_iter()
@@ -43,13 +43,13 @@ impl PartitionTable {
         let is_short = |log: &LogId| {
             self.totals().watermarks.get(*log).and_then(|stored| self.is_short(*log, stored)) == Some(true)
         };
-        states.filter(is_short).chain(self.engines().doubted()).for_each(|log| self.note_loss(log, image));
+        states.filter(is_short).chain(self.engines().doubted()).for_each(|log| self.add_unrecorded_loss(log, image));
     }
 
     /// The losses that this node must report now.
     pub(super) fn unrecorded_losses(&self, image: &Image) -> Vec<ShortenedLog> {
         let mut all = lock(&self.totals().unrecorded_losses.0);
-        let state = |log: &LogId| image.existing_or_kept(log.topic)?.partition(log.partition);
+        let state = |log: &LogId| image.existing_or_soft_deleted(log.topic)?.partition(log.partition);
         all.retain(|log, lost_in| state(log).is_some_and(|state| !state.was_unclean_since(*lost_in)));
         let report = |log: &LogId| {
             let state = state(log).filter(|state| state.leader == Some(self.node()))?;

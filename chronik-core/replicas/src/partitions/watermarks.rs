@@ -10,7 +10,7 @@
 
 use super::lists::List;
 use super::{Partition, PartitionTable};
-use crate::engines::notes::WATERMARKS;
+use crate::engines::state_files::WATERMARKS;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::Lost;
@@ -111,10 +111,10 @@ impl PartitionTable {
     pub async fn read_watermarks(&self, directory_id: [u8; 16]) {
         let watermarks = &self.totals().watermarks;
         watermarks.directory_id.get_or_init(|| directory_id);
-        let is_unusable = match self.engines().read_note::<Option<Content>>(WATERMARKS).await {
+        let is_unusable = match self.engines().read_state_file::<Option<Content>>(WATERMARKS).await {
             Ok(content) => {
                 *lock(&watermarks.latest) = content.and_then(|it| it.for_directory(&directory_id)).unwrap_or_default();
-                self.engines().is_note_damaged(WATERMARKS)
+                self.engines().is_state_file_damaged(WATERMARKS)
             }
             Err(why) => {
                 tracing::warn!("the stored high watermarks cannot be read, and are written anew: {why}");
@@ -220,7 +220,7 @@ impl PartitionTable {
             let mut all = lock(&watermarks.latest).clone();
             // Replicas may have been removed while the node was down.
             all.retain(|id, _| self.is_assigned(*id));
-            self.engines().write_note(WATERMARKS, Content::of(&all, directory_id)).await?;
+            self.engines().write_state_file(WATERMARKS, Content::of(&all, directory_id)).await?;
             *is_unwritten = false;
         }
         Ok(())

@@ -49,7 +49,7 @@ impl Gauge {
 }
 
 /// The upper bounds of all latency buckets, in microseconds: from a loopback request to a typical client timeout.
-pub const LATENCY_BOUNDS_US: [u64; 19] = [
+pub(crate) const LATENCY_BOUNDS_US: [u64; 19] = [
     50, 100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000, 2_500_000,
     5_000_000, 10_000_000, 30_000_000, 60_000_000,
 ];

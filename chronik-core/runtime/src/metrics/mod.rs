@@ -20,7 +20,7 @@ pub use counting::{ApiMetrics, Count, Gauge, Latency, Metrics, ThrottleCounts, T
 pub use remote::StreamSample;
 pub use remote::{RemoteRequests, RemoteSample};
 pub use snapshot::{
-    CertificateSample, ClusterSample, CompactionObstacle, CompactionSample, GroupSample, LinkSample, MetricsSource,
+    CertificateSample, ClusterSample, CompactionBlocker, CompactionSample, GroupSample, LinkSample, MetricsSource,
     MovesSample, PartitionLag, PartitionSample, RegistrySample, ShareLags, ShareSample, Snapshot, ThrottleSample,
     TransactionSample,
 };

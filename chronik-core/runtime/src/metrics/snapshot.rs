@@ -32,7 +32,7 @@ pub struct Snapshot {
     pub registry: RegistrySample,
     pub storage: Option<Usage>,
     /// The logs of deleted topics, and hidden records.
-    pub kept_bytes: u64,
+    pub soft_deleted_bytes: u64,
     /// The number of logs that are kept although the metadata does not name them.
     pub stray_logs: u64,
     /// The used part of `replication.memory_bytes`.
@@ -50,7 +50,7 @@ pub struct Snapshot {
     /// The topics whose preferred racks have no node.
     pub topics_with_empty_racks: usize,
     /// The number of shadows and copies of moves in each phase.
-    pub second_logs: Vec<(&'static str, usize)>,
+    pub future_logs: Vec<(&'static str, usize)>,
     pub remote: super::RemoteSample,
     pub throttles: Vec<ThrottleSample>,
     /// `None` for a single broker.
@@ -87,7 +87,7 @@ pub struct MovesSample {
     /// The partitions that are being reassigned, for any reason.
     pub partitions_moving: usize,
     /// The number of causes that stop moves.
-    pub hindrances: usize,
+    pub blockers: usize,
 }
 
 /// The cluster, as this node sees it.
@@ -104,7 +104,7 @@ pub struct ClusterSample {
     /// Zero while there is no controller, since the metadata may then be out of date.
     pub partitions_without_leader: usize,
     /// Each reason why a broker should not lead partitions, and whether it applies to this one.
-    pub obstacles: Vec<(&'static str, bool)>,
+    pub demotion_reasons: Vec<(&'static str, bool)>,
     /// The number of nodes without a connection, by plane.
     pub sessions_down: Vec<(&'static str, usize)>,
     /// This node's connections to other nodes.
@@ -165,7 +165,7 @@ pub struct PartitionSample {
 
 /// Why a log is not compacted, for metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CompactionObstacle {
+pub enum CompactionBlocker {
     /// A batch cannot be read.
     UnreadableBatch,
     /// The storage engine cannot replace segments.
@@ -174,12 +174,12 @@ pub enum CompactionObstacle {
     Storage,
 }
 
-impl CompactionObstacle {
+impl CompactionBlocker {
     pub fn name(self) -> &'static str {
         match self {
-            CompactionObstacle::UnreadableBatch => "unreadable_batch",
-            CompactionObstacle::Engine => "storage_engine",
-            CompactionObstacle::Storage => "storage_error",
+            CompactionBlocker::UnreadableBatch => "unreadable_batch",
+            CompactionBlocker::Engine => "storage_engine",
+            CompactionBlocker::Storage => "storage_error",
         }
     }
 }
@@ -193,7 +193,7 @@ pub struct CompactionSample {
     pub last_run: Option<Timestamp>,
     /// By how many bytes the compactions since then have made the log smaller.
     pub saved_bytes: u64,
-    pub obstacle: Option<CompactionObstacle>,
+    pub blocker: Option<CompactionBlocker>,
     /// For how long the log has been due.
     pub due_for: Option<Duration>,
 }

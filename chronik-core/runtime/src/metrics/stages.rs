@@ -232,11 +232,11 @@ mod tests {
 
     #[test]
     fn stages_are_listed_in_the_order_of_their_indexes() {
-        for (place, stage) in Stage::ALL.into_iter().enumerate() {
-            assert_eq!(stage as usize, place, "{}", stage.name());
+        for (index, stage) in Stage::ALL.into_iter().enumerate() {
+            assert_eq!(stage as usize, index, "{}", stage.name());
         }
-        for (place, awaited) in Awaited::ALL.into_iter().enumerate() {
-            assert_eq!(awaited as usize, place);
+        for (index, awaited) in Awaited::ALL.into_iter().enumerate() {
+            assert_eq!(awaited as usize, index);
         }
     }
 

@@ -60,16 +60,16 @@ impl World {
             Step::Demote => {
                 (node.serving, node.is_given_up) = node.promoted_from.take().expect("it is promoted");
             }
-            Step::Delete(covered) => {
-                node.logs[disk_of(covered.place())] = None;
-                node.lists_other &= disk_of(covered.place()) != other;
+            Step::Delete(redundant) => {
+                node.logs[disk_of(redundant.location())] = None;
+                node.lists_other &= disk_of(redundant.location()) != other;
             }
-            Step::Truncate(covered) => {
-                node.logs[other].iter_mut().for_each(|log| log.truncate(covered.from().0 as usize))
+            Step::Truncate(redundant) => {
+                node.logs[other].iter_mut().for_each(|log| log.truncate(redundant.from().0 as usize))
             }
-            Step::SetAside(place) => {
-                let log = node.logs[disk_of(place)].take().expect("it exists");
-                node.lists_other &= disk_of(place) != other;
+            Step::SetAside(location) => {
+                let log = node.logs[disk_of(location)].take().expect("it exists");
+                node.lists_other &= disk_of(location) != other;
                 self.keep(log);
             }
             Step::Copy(_) => {
@@ -140,7 +140,7 @@ impl World {
         match why {
             Wait::OnlyCopy => matches!(node.disks[node.serving], Disk::Offline | Disk::Refused),
             Wait::NoLeader => self.nodes.iter().any(|node| !node.works() && !node.is_given_up || node.lacks_disk()),
-            Wait::NoRoom => node.lacks_disk(),
+            Wait::NoSpace => node.lacks_disk(),
             Wait::NotInSync(_) => self.leader.is_none() || has_damage,
             Wait::Repair(_) => has_damage,
             _ => false,

@@ -1,9 +1,9 @@
 //! A model of one partition: two nodes with two disks each, a store, and three offsets.
 
 use crate::copies::choice::{Facts, Leader, Lost, Moving, Replica, Test};
-use crate::copies::cover::{Content, Cover, Covered, Side, Span, Uncovered};
-use crate::copies::mark::Mark;
-use crate::copies::{Copy, Kind, Place};
+use crate::copies::redundancy::{Content, NotRedundant, RedundancyCheck, Redundant, Side, Span};
+use crate::copies::role::CopyRole;
+use crate::copies::{Copy, Kind, LogLocation};
 use crate::ids::{LeaderEpoch, NodeId, Offset};
 
 pub const OFFSETS: usize = 3;
@@ -119,7 +119,7 @@ pub struct World {
     pub unclean_epoch: Option<u8>,
     /// The first record, if only the store has it for the serving logs.
     pub store: Option<Cell>,
-    pub remains: Vec<Log>,
+    pub quarantined: Vec<Log>,
     /// The offsets and epochs of the records that were acknowledged, and not deleted.
     pub acknowledged: Vec<(usize, u8)>,
     /// The record at offset 0 whose key was deleted and compacted.
@@ -136,12 +136,12 @@ fn epoch(number: u8) -> LeaderEpoch {
     LeaderEpoch(number.into())
 }
 
-pub fn disk_of(place: &Place) -> usize {
-    place.disk().expect("a disk") as usize
+pub fn disk_of(location: &LogLocation) -> usize {
+    location.disk().expect("a disk") as usize
 }
 
-fn place(disk: usize) -> Place {
-    Place::Disk(disk as _)
+fn location_of_disk(disk: usize) -> LogLocation {
+    LogLocation::Disk(disk as _)
 }
 
 impl World {
@@ -154,16 +154,16 @@ impl World {
             Copy {
                 is_listed: serves || disk == other && node.lists_other,
                 is_readable: true,
-                mark: if serves { Mark::Serves(2) } else { Mark::Copy },
+                role: if serves { CopyRole::Serves(2) } else { CopyRole::Copy },
                 end: Offset(log.end() as i64),
                 last_epoch: log.rank().0.map(epoch),
-                ..Copy::unreadable(place(disk), if serves { Kind::Serving } else { Kind::Spare })
+                ..Copy::unreadable(location_of_disk(disk), if serves { Kind::Serving } else { Kind::StaleCopy })
             }
         };
         let is_online = |disk: &usize| node.disks[*disk] == Disk::Online;
         let target = BOTH.into_iter().filter(is_online).min_by_key(|disk| node.logs[*disk].is_some());
         let lost = Lost { is_given_up: node.is_given_up, needs_disk: true, target: target.map(|disk| disk as _) };
-        let to = node.moves.then(|| place(other));
+        let to = node.moves.then(|| location_of_disk(other));
         let copied = node.logs[other].filter(|_| node.moves && node.lists_other);
         let differs_from = copied.zip(node.log()).and_then(|(copy, log)| copy.differs_from(&log));
         Facts {
@@ -186,7 +186,7 @@ impl World {
                 ..Replica::default()
             },
             copies: node.readable().map(copy).collect(),
-            gone: Vec::from_iter((node.lists_other && !is_online(&other)).then(|| place(other))),
+            gone: Vec::from_iter((node.lists_other && !is_online(&other)).then(|| location_of_disk(other))),
             works: node.works(),
             has_damage: node.knows_damage,
             lost: (!node.works()).then_some(lost),
@@ -197,34 +197,34 @@ impl World {
     }
 
     /// Reads as the host does.
-    pub fn test(&mut self, index: usize, facts: &Facts, test: &Test) -> Result<Covered, Uncovered> {
-        let copy = facts.copies.iter().find(|copy| copy.place == test.place).expect("it was listed");
-        let own = self.nodes[index].logs[disk_of(&test.place)].expect("it exists");
+    pub fn test(&mut self, index: usize, facts: &Facts, test: &Test) -> Result<Redundant, NotRedundant> {
+        let copy = facts.copies.iter().find(|copy| copy.location == test.location).expect("it was listed");
+        let own = self.nodes[index].logs[disk_of(&test.location)].expect("it exists");
         let witness = test.peer.map_or(index, |peer| peer.0 as usize);
         let mut other = self.nodes[witness].log().expect("it works");
         other.0[0] = self.store.unwrap_or(other.0[0]);
-        let mut cover = Cover::new(copy, test.from, test.basis);
-        while let Some((side, from)) = cover.next() {
+        let mut check = RedundancyCheck::new(copy, test.from, test.basis);
+        while let Some((side, from)) = check.next() {
             let at = from.0 as usize;
             let cell = if side == Side::Copy { own.0[at] } else { other.0[at] };
             if side == Side::Replica && matches!(cell, Cell::Damaged(_)) {
                 self.nodes[witness].knows_damage = true;
             }
-            cover.add(side, [Span { end: from + 1, content: cell.content() }]);
+            check.add(side, [Span { end: from + 1, content: cell.content() }]);
         }
-        cover.finish()
+        check.finish()
     }
 
     /// Whether a disk that is online, a quarantined log or the store has this record intact.
     pub fn has(&self, (at, epoch): (usize, u8)) -> bool {
         let on_disks = self.nodes.iter().flat_map(Node::readable).map(|(_, log)| log);
-        let is_in_logs = on_disks.chain(self.remains.iter().copied()).any(|log| log.0[at] == Cell::Intact(epoch));
+        let is_in_logs = on_disks.chain(self.quarantined.iter().copied()).any(|log| log.0[at] == Cell::Intact(epoch));
         is_in_logs || at == 0 && self.store == Some(Cell::Intact(epoch))
     }
 
     pub fn keep(&mut self, log: Log) {
-        if let Err(index) = self.remains.binary_search(&log) {
-            self.remains.insert(index, log);
+        if let Err(index) = self.quarantined.binary_search(&log) {
+            self.quarantined.insert(index, log);
         }
     }
 

@@ -8,8 +8,7 @@ mod words;
 use super::Kind;
 use super::inventory::{Examined, Extent, Holding, Holdings, Inventory};
 use crate::ids::{LogId, NodeId};
-use crate::metadata::controller::forecast::Order;
-use crate::metadata::controller::forecast::{Candidate, after_order};
+use crate::metadata::controller::forecast::{Candidate, Order, after_order};
 use crate::metadata::{Image, Partition, Topic};
 use crate::names::{CONSUMER_OFFSETS, TRANSACTION_STATE, is_indispensable};
 use serde::{Deserialize, Serialize};
@@ -54,7 +53,8 @@ pub enum Continues {
     Undecided,
     Copy {
         node: i32,
-        place: String,
+        #[serde(rename = "place")]
+        location: String,
         kind: Kind,
     },
     Empty {
@@ -71,7 +71,8 @@ pub enum Continues {
     /// The replica that would lead stays offline if its log is on this disk.
     Waits {
         node: i32,
-        place: String,
+        #[serde(rename = "place")]
+        location: String,
     },
 }
 
@@ -103,7 +104,7 @@ pub fn loss(inventory: &Inventory<'_>) -> Loss {
     let image = inventory.image;
     let mut cases = Vec::new();
     for (log, holdings) in &inventory.partitions {
-        let Some(topic) = image.existing_or_kept(log.topic) else { continue };
+        let Some(topic) = image.existing_or_soft_deleted(log.topic) else { continue };
         let Some(state) = topic.partition(log.partition) else { continue };
         cases.push(Case { inventory, log: *log, topic, state, holdings });
     }
@@ -159,7 +160,7 @@ impl Case<'_> {
             Order::ServeCopy { .. } => {
                 let copies = holding.copies.iter().filter(|copy| copy.is_servable_copy);
                 // The order lets a log with a damaged end be opened, so it may be the one that continues.
-                let unopened = holding.copies.iter().find(|copy| copy.kind == Kind::Spare && copy.extent.is_none());
+                let unopened = holding.copies.iter().find(|copy| copy.kind == Kind::StaleCopy && copy.extent.is_none());
                 holding.serving().or(unopened).or(copies.max_by_key(|copy| copy.extent.map(|it| it.end)))
             }
             _ => holding.serving(),
@@ -179,13 +180,13 @@ impl Case<'_> {
             _ => None,
         };
         let awaited = holding.unexamined.iter().filter(|it| it.is_awaited);
-        awaited.filter_map(|it| it.place.as_ref()).find(|place| Some(*place) != given_up)
+        awaited.filter_map(|it| it.location.as_ref()).find(|location| Some(*location) != given_up)
     }
 
     fn candidates(&self) -> BTreeMap<NodeId, Candidate> {
         let candidate = |node: &NodeId| {
             let log = self.log_of(*node)?;
-            Some((*node, Candidate { end: log.extent?.log_end(), is_promoted: log.kind == Kind::Spare }))
+            Some((*node, Candidate { end: log.extent?.log_end(), is_promoted: log.kind == Kind::StaleCopy }))
         };
         self.holdings.keys().filter_map(candidate).collect()
     }
@@ -197,7 +198,8 @@ impl Case<'_> {
             let last_epoch = Some(pointer.head.last_epoch.0);
             (Extent { start: pointer.start.0, end, last_epoch, high_watermark: end }, store_failure.clone())
         });
-        let state = after.existing_or_kept(self.log.topic).and_then(|topic| topic.partition(self.log.partition));
+        let state =
+            after.existing_or_soft_deleted(self.log.topic).and_then(|topic| topic.partition(self.log.partition));
         let state = state.unwrap_or(self.state);
         let leader = match order {
             Order::Recover { node } => Some(NodeId(*node)),
@@ -241,11 +243,11 @@ impl Case<'_> {
     }
 
     fn continues(&self, node: NodeId) -> Continues {
-        if let Some(place) = self.awaited_disk(node) {
-            return Continues::Waits { node: node.0, place: place.clone() };
+        if let Some(location) = self.awaited_disk(node) {
+            return Continues::Waits { node: node.0, location: location.clone() };
         }
         match self.log_of(node) {
-            Some(log) => Continues::Copy { node: node.0, place: log.place.clone(), kind: log.kind },
+            Some(log) => Continues::Copy { node: node.0, location: log.location.clone(), kind: log.kind },
             None if self.holdings.get(&node).is_none_or(Holding::is_unknown) => Continues::Unexamined { node: node.0 },
             None => Continues::Empty { node: node.0 },
         }
@@ -284,7 +286,7 @@ impl Case<'_> {
     fn add_damage(&self, loss: &mut PartitionLoss, found: &[(i32, Range<i64>)]) {
         let is_all_known = self.holdings.values().all(|holding| holding.unexamined.is_empty());
         let serving = || self.holdings.values().filter_map(Holding::serving);
-        let logs = || self.holdings.values().flat_map(|it| &it.copies).filter(|copy| copy.kind != Kind::Remains);
+        let logs = || self.holdings.values().flat_map(|it| &it.copies).filter(|copy| copy.kind != Kind::Quarantined);
         let found = found.iter().filter(|(partition, _)| *partition == self.log.partition).map(|(_, range)| range);
         for range in serving().flat_map(|log| &log.damaged).chain(found) {
             let may_have_some = |log: &Examined| {
@@ -315,7 +317,7 @@ impl Case<'_> {
             let had = holding.unexamined.iter().find_map(|it| it.had);
             let serving = holding.serving().and_then(|log| log.extent).or(had);
             is_end_known |= self.is_complete(*node) && serving.as_ref().is_some_and(is_whole);
-            let logs = holding.copies.iter().filter(|copy| copy.kind != Kind::Remains);
+            let logs = holding.copies.iter().filter(|copy| copy.kind != Kind::Quarantined);
             others.extend(logs.filter_map(|copy| copy.extent).chain(had));
         }
         let has_mounted_logs = self.has_mounted_logs();
@@ -351,7 +353,7 @@ impl Case<'_> {
         let is_only_copy = node.is_some_and(|node| self.state.is_only_copy(node));
         let fills = is_only_copy && is_end_known && uploaded_end <= own.end && fills_lost_end(self.topic);
         loss.reuses_offsets = !loss.is_harmless() && !fills;
-        loss.deleted_can_return = has_mounted_logs || log.is_some_and(|log| log.kind == Kind::Spare);
+        loss.deleted_can_return = has_mounted_logs || log.is_some_and(|log| log.kind == Kind::StaleCopy);
 
         let is_copy = self.topic.mirror_state().is_some_and(|state| !state.accepts_writes());
         if self.inventory.image.topic(TRANSACTION_STATE).is_some() && !is_copy && !loss.is_harmless() {
@@ -366,8 +368,8 @@ impl Case<'_> {
     /// Whether the disk that replaces a lost one brings logs.
     fn has_mounted_logs(&self) -> bool {
         let Order::GiveUpDisk { node, path, is_replaced: true } = self.inventory.order else { return false };
-        let mut places = self.holdings.get(&NodeId(*node)).into_iter().flat_map(|holding| &holding.unexamined);
-        places.any(|it| it.has_logs && it.place.as_ref() == Some(path))
+        let mut locations = self.holdings.get(&NodeId(*node)).into_iter().flat_map(|holding| &holding.unexamined);
+        locations.any(|it| it.has_logs && it.location.as_ref() == Some(path))
     }
 
     /// Whether a node takes part in the election that runs, and was not examined.

@@ -26,7 +26,7 @@ impl Loss {
         let (brief, rest) = rest.split_at(rest.len().min(BRIEF_MAX));
         for partition in detailed {
             lines.push(partition.name.clone());
-            for (label, text) in [partition.places(), partition.result()].concat() {
+            for (label, text) in [partition.location_lines(), partition.result()].concat() {
                 lines.push(format!("  {label:<14}{text}"));
             }
         }
@@ -115,9 +115,9 @@ fn content(extent: Extent) -> String {
 fn word(kind: Kind) -> &'static str {
     match kind {
         Kind::Serving => "serving log",
-        Kind::Spare => "spare",
+        Kind::StaleCopy => "spare",
         Kind::Upload => "upload",
-        Kind::Remains => "remains",
+        Kind::Quarantined => "remains",
     }
 }
 
@@ -128,7 +128,7 @@ impl PartitionLoss {
         format!("{} {}", self.name, parts.join("; "))
     }
 
-    fn places(&self) -> Vec<(&'static str, String)> {
+    fn location_lines(&self) -> Vec<(&'static str, String)> {
         let mut lines = Vec::new();
         let mut unexamined = Vec::new();
         for (node, holding) in &self.holdings {
@@ -137,12 +137,12 @@ impl PartitionLoss {
                 if !copy.damaged.is_empty() {
                     has += &format!(", damaged at {}", offsets(&copy.damaged));
                 }
-                lines.push((word(copy.kind), format!("node {node}, {}: {has}", copy.place)));
+                lines.push((word(copy.kind), format!("node {node}, {}: {has}", copy.location)));
             }
             for it in &holding.unexamined {
-                let place = it.place.as_ref().map(|place| format!(", {place}")).unwrap_or_default();
+                let location = it.location.as_ref().map(|location| format!(", {location}")).unwrap_or_default();
                 let had = it.had.map(|extent| format!(". It had {}", content(extent))).unwrap_or_default();
-                unexamined.push(format!("node {node}{place}: {}{had}", it.why));
+                unexamined.push(format!("node {node}{location}: {}{had}", it.why));
             }
         }
         if let Some((extent, failure)) = &self.upload {
@@ -156,12 +156,14 @@ impl PartitionLoss {
     fn result(&self) -> Vec<(&'static str, String)> {
         let continues = match &self.continues {
             Continues::Undecided => "no copy yet: a later election decides".to_owned(),
-            Continues::Copy { node, place, kind } => format!("the {} on node {node}, {place}", word(*kind)),
+            Continues::Copy { node, location, kind } => format!("the {} on node {node}, {location}", word(*kind)),
             Continues::Empty { node } => format!("an empty log on node {node}"),
             Continues::EmptyOnAnyNode => "an empty log".to_owned(),
             Continues::Unexamined { node } => format!("the log of node {node}"),
             Continues::Unknown => "not known: a log that could not be examined may continue".to_owned(),
-            Continues::Waits { node, place } => format!("not known: the replica on node {node} may wait for {place}"),
+            Continues::Waits { node, location } => {
+                format!("not known: the replica on node {node} may wait for {location}")
+            }
         };
         let mut lines = vec![("continues", continues)];
         if !self.lost.is_empty() || self.doubtful.is_empty() {

@@ -1,7 +1,7 @@
 //! The server-side assignors: they calculate a target assignment from the subscriptions, the topics and the previous target.
 //! Like Kafka's, they do not consider racks.
 
-use crate::group::roster::records::Partitions;
+use crate::group::group_members::records::Partitions;
 use crate::ids::TopicId;
 use std::collections::{BTreeMap, BTreeSet};
 

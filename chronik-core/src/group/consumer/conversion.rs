@@ -9,11 +9,11 @@ use super::records::{Change, ClassicMember, ClassicProtocol, Metadata};
 use super::state::ConsumerGroup;
 use crate::coordinator::journal::Change as _;
 use crate::group::coordinator::{Coordinator, GroupError, NotConverted, Reply};
+use crate::group::group_members::edit::Edit;
+use crate::group::group_members::records::{AnyChange, Current, GroupEpoch, Target, TargetEpoch, with_epoch};
 use crate::group::limits::{CONVERSION_BYTES_MAX, FIELD_BYTES_MAX};
 use crate::group::members::{Member, Protocol};
 use crate::group::records::{Change as GroupChange, StoredGroup, StoredMember};
-use crate::group::roster::edit::Edit;
-use crate::group::roster::records::{AnyChange, Current, GroupEpoch, Target, TargetEpoch, with_epoch};
 use crate::group::state::{Group, State};
 use crate::group::subscription::CONSUMER;
 use crate::group::writes::OnCommit;
@@ -77,11 +77,11 @@ impl<K> Coordinator<K> {
     }
 
     /// A classic member joins a group whose members of the new protocol have all left.
-    pub(in crate::group) fn forget_roster(&mut self, id: &str, group: &mut Group<K>) {
-        if group.roster_type().is_some() {
+    pub(in crate::group) fn forget_group_members(&mut self, id: &str, group: &mut Group<K>) {
+        if group.group_type().is_some() {
             let empty_since = group.empty_since();
             let mut edit = Edit::new(id, group);
-            edit.delete_rosters();
+            edit.delete_group_members();
             // The member may never complete its join, so an empty generation takes over the start of the offsets' retention.
             if let Some(since) = empty_since
                 && !edit.group.offsets.is_empty()
@@ -159,8 +159,9 @@ impl<K> Coordinator<K> {
             members,
         };
         let change = GroupChange::Generation { group: edit.id.to_owned(), stored: Some(Box::new(stored)) };
-        let deletion = |change: AnyChange| GroupChange::Roster { group: edit.id.to_owned(), change: change.deletion() };
-        let deletions: u64 = edit.group.roster_records().map(|change| deletion(change).weight_bytes()).sum();
+        let deletion =
+            |change: AnyChange| GroupChange::GroupMembers { group: edit.id.to_owned(), change: change.deletion() };
+        let deletions: u64 = edit.group.member_records().map(|change| deletion(change).weight_bytes()).sum();
         if edit.weight_bytes() + deletions + change.weight_bytes() > CONVERSION_BYTES_MAX {
             return false;
         }
@@ -170,7 +171,7 @@ impl<K> Coordinator<K> {
             .iter()
             .map(|(id, member)| (id.clone(), member.classic.clone().unwrap_or_default().protocols))
             .collect();
-        edit.delete_rosters();
+        edit.delete_group_members();
         edit.apply(change);
         edit.group.restore(now.monotonic);
         for (id, protocols) in protocols {
@@ -207,7 +208,7 @@ impl<K> Coordinator<K> {
     /// After a failed write: if it was a conversion, the group continues with the members of its last committed records.
     pub(in crate::group) fn undo_conversion(&mut self, now: Now, id: &str, group: &mut Group<K>) {
         group.forget_comparisons();
-        if group.roster_type().is_some() {
+        if group.group_type().is_some() {
             if group.state != State::Empty {
                 self.abort_classic(group, GroupError::NotAvailable);
             }

@@ -8,11 +8,11 @@ use super::records::{Change, Consumers, Metadata, Resolved};
 use super::state::ConsumerGroup;
 use super::target::topic_ids;
 use crate::group::coordinator::{Coordinator, GroupError, Reply};
+use crate::group::group_members::edit::Edit;
+use crate::group::group_members::members::{self, LEAVE, LEAVE_FOR_A_WHILE, Sender};
+use crate::group::group_members::records::{Partitions, without_epochs};
 use crate::group::joining::member_id;
 use crate::group::limits::EXPRESSIONS_MAX;
-use crate::group::roster::edit::Edit;
-use crate::group::roster::members::{self, LEAVE, LEAVE_FOR_A_WHILE, Sender};
-use crate::group::roster::records::{Partitions, without_epochs};
 use crate::group::writes::OnCommit;
 use crate::ids::TopicId;
 use crate::metadata::Image;
@@ -101,7 +101,7 @@ impl<K> Coordinator<K> {
     }
 
     fn beat(&mut self, now: Now, edit: &mut Edit<'_, K>, beat: &Heartbeat) -> Result<Answer, GroupError> {
-        match edit.group.roster_type() {
+        match edit.group.group_type() {
             Some(GroupType::Consumer) => {}
             None if beat.epoch == 0 => self.convert_to_consumers(now, edit)?,
             Some(_) if beat.epoch == 0 => return Err(GroupError::OtherType),

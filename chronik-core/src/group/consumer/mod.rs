@@ -7,7 +7,7 @@
 //! - [`protocol`]: the metadata and assignments of classic members.
 //! - [`state`], [`records`]: the subscriptions of a group, and its records.
 //!
-//! [`super::roster`] has the epochs and the reconciliation. The group epoch also increases when the preferred assignor changes.
+//! [`super::group_members`] has the epochs and the reconciliation. The group epoch also increases when the preferred assignor changes.
 
 pub mod assignor;
 pub mod classic;

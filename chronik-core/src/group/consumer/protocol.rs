@@ -1,7 +1,7 @@
 //! The metadata and assignments of consumers with the classic protocol (`ConsumerProtocol`), for groups in which members of
 //! both protocols are.
 
-use crate::group::roster::records::Partitions;
+use crate::group::group_members::records::Partitions;
 use crate::metadata::Image;
 use crate::record_fields::{Field, Reader, Writer};
 use bytes::Bytes;

@@ -11,9 +11,9 @@
 
 use super::state::Subscriptions;
 use crate::coordinator::NotARecord;
-use crate::group::roster::records::{AnyChange, Current, GroupEpoch, RecordTypes, Target};
-use crate::group::roster::state::count;
-use crate::group::roster::{self, Protocol, Roster};
+use crate::group::group_members::records::{AnyChange, Current, GroupEpoch, RecordTypes, Target};
+use crate::group::group_members::state::count;
+use crate::group::group_members::{self, GroupMembers, Protocol};
 use crate::group::state::Group;
 use crate::ids::TopicId;
 use crate::metadata::group_config::GroupType;
@@ -85,7 +85,7 @@ impl Field for Option<ClassicMember> {
 pub struct Consumers;
 
 /// The change of a record. [`Change::Own`] has a regular expression and its topics.
-pub type Change = roster::records::Change<Consumers>;
+pub type Change = group_members::records::Change<Consumers>;
 
 impl Protocol for Consumers {
     const TYPE: GroupType = GroupType::Consumer;
@@ -100,11 +100,11 @@ impl Protocol for Consumers {
     type StoredTarget = Target;
     type StoredCurrent = Current;
 
-    fn roster<K>(group: &Group<K>) -> &Roster<Self> {
+    fn group_members<K>(group: &Group<K>) -> &GroupMembers<Self> {
         &group.consumers
     }
 
-    fn roster_mut<K>(group: &mut Group<K>) -> &mut Roster<Self> {
+    fn group_members_mut<K>(group: &mut Group<K>) -> &mut GroupMembers<Self> {
         &mut group.consumers
     }
 
@@ -124,8 +124,8 @@ impl Protocol for Consumers {
         member.classic.as_ref().map(|classic| classic.session_timeout_ms)
     }
 
-    fn is_taken(roster: &Roster<Self>, member: &str, topic: &TopicId, partition: i32) -> bool {
-        roster.is_held_by_another(member, topic, partition)
+    fn is_taken(group_members: &GroupMembers<Self>, member: &str, topic: &TopicId, partition: i32) -> bool {
+        group_members.is_held_by_another(member, topic, partition)
     }
 
     fn count(subscriptions: &mut Subscriptions, member: &Metadata, is_added: bool) {

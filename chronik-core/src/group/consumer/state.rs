@@ -1,13 +1,13 @@
 //! The subscriptions of a consumer group of the new protocol.
 
 use super::records::{Consumers, Metadata, Resolved};
-use crate::group::roster::Roster;
+use crate::group::group_members::GroupMembers;
 use crate::ids::Offset;
 use crate::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of a consumer group of the new protocol.
-pub type ConsumerGroup = Roster<Consumers>;
+pub type ConsumerGroup = GroupMembers<Consumers>;
 
 /// What follows from the subscriptions of the members.
 #[derive(Debug, Default)]

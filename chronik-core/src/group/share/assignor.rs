@@ -3,7 +3,7 @@
 //! All partitions of a topic have the same number of members. Members keep their partitions as far as that allows.
 
 use crate::group::consumer::assignor::Subscriber;
-use crate::group::roster::records::Partitions;
+use crate::group::group_members::records::Partitions;
 
 /// The name that tools show.
 pub const NAME: &str = "simple";

@@ -14,4 +14,4 @@ pub mod states;
 mod tests;
 
 /// The state of a share group.
-pub type ShareGroup = super::roster::Roster<records::Workers>;
+pub type ShareGroup = super::group_members::GroupMembers<records::Workers>;

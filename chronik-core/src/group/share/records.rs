@@ -9,10 +9,10 @@
 //! | 14: group, member | the member's epochs and partitions |
 //! | 15: group | the partitions whose state is being initialised, is initialised, or is being deleted |
 
-use crate::group::roster::records::{
+use crate::group::group_members::records::{
     AnyChange, Current, GroupEpoch, Partitions, Progress, RecordTypes, Target, with_epoch, without_epochs,
 };
-use crate::group::roster::{self, Protocol, Roster};
+use crate::group::group_members::{self, GroupMembers, Protocol};
 use crate::group::state::Group;
 use crate::ids::TopicId;
 use crate::metadata::group_config::GroupType;
@@ -102,7 +102,7 @@ impl From<StoredCurrent> for Current {
 pub struct Workers;
 
 /// The change of a record.
-pub type Change = roster::records::Change<Workers>;
+pub type Change = group_members::records::Change<Workers>;
 
 impl Protocol for Workers {
     const TYPE: GroupType = GroupType::Share;
@@ -118,11 +118,11 @@ impl Protocol for Workers {
     type StoredTarget = Target;
     type StoredCurrent = StoredCurrent;
 
-    fn roster<K>(group: &Group<K>) -> &Roster<Self> {
+    fn group_members<K>(group: &Group<K>) -> &GroupMembers<Self> {
         &group.share
     }
 
-    fn roster_mut<K>(group: &mut Group<K>) -> &mut Roster<Self> {
+    fn group_members_mut<K>(group: &mut Group<K>) -> &mut GroupMembers<Self> {
         &mut group.share
     }
 
@@ -138,7 +138,7 @@ impl Protocol for Workers {
         0
     }
 
-    fn is_taken(_: &Roster<Self>, _: &str, _: &TopicId, _: i32) -> bool {
+    fn is_taken(_: &GroupMembers<Self>, _: &str, _: &TopicId, _: i32) -> bool {
         false
     }
 }

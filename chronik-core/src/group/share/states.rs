@@ -6,8 +6,8 @@
 use super::ShareGroup;
 use super::records::{Change, DeletedTopic, SharedTopic, SharedTopics};
 use crate::group::coordinator::{Coordinator, GroupError, Reply};
-use crate::group::roster::edit::Edit;
-use crate::group::roster::records::{GroupEpoch, Partitions};
+use crate::group::group_members::edit::Edit;
+use crate::group::group_members::records::{GroupEpoch, Partitions};
 use crate::group::writes::OnCommit;
 use crate::ids::{LogId, TopicId};
 use crate::metadata::Image;
@@ -72,9 +72,9 @@ impl ShareGroup {
 }
 
 fn add(topics: &mut Vec<SharedTopic>, more: Vec<SharedTopic>) {
-    let places: BTreeMap<TopicId, usize> = topics.iter().map(|topic| topic.id).zip(0..).collect();
+    let indexes: BTreeMap<TopicId, usize> = topics.iter().map(|topic| topic.id).zip(0..).collect();
     for topic in more.into_iter().filter(|topic| !topic.partitions.is_empty()) {
-        match places.get(&topic.id) {
+        match indexes.get(&topic.id) {
             Some(at) => topics[*at].partitions.extend(topic.partitions),
             None => topics.push(topic),
         }
@@ -116,7 +116,7 @@ fn store<K>(edit: &mut Edit<'_, K>, shared: SharedTopics) {
 /// Refuses a group of another type, and one that does not exist unless it may be created.
 pub(super) fn check_type<K>(edit: &Edit<'_, K>, may_create: bool) -> Result<(), GroupError> {
     let is_new = edit.group.has_no_members() && edit.group.has_no_records();
-    let is_right = edit.group.roster_type() == Some(GroupType::Share) || is_new && may_create;
+    let is_right = edit.group.group_type() == Some(GroupType::Share) || is_new && may_create;
     if is_right { Ok(()) } else { Err(GroupError::NotFound) }
 }
 

@@ -10,7 +10,7 @@
 
 use super::TaskOffsets;
 use super::records::{Role, Tasks};
-use crate::group::roster::records::Partitions;
+use crate::group::group_members::records::Partitions;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The name that tools show.

@@ -4,12 +4,12 @@ use super::assignor::{self, Candidate, Work};
 use super::records::{Change, Endpoint, InternalTopic, KeyValue, Member, Role, Streams, Tasks, Topology};
 use super::{StreamsGroup, TaskOffsets, Volatile};
 use crate::group::coordinator::{Coordinator, GroupError, NotConverted, Reply};
+use crate::group::group_members::edit::Edit;
+use crate::group::group_members::epochs;
+use crate::group::group_members::members::{self, LEAVE, LEAVE_FOR_A_WHILE, Sender};
+use crate::group::group_members::records::{GroupEpoch, Partitions, TargetEpoch, without_epochs};
 use crate::group::joining::after;
 use crate::group::records::Change as GroupChange;
-use crate::group::roster::edit::Edit;
-use crate::group::roster::epochs;
-use crate::group::roster::members::{self, LEAVE, LEAVE_FOR_A_WHILE, Sender};
-use crate::group::roster::records::{GroupEpoch, Partitions, TargetEpoch, without_epochs};
 use crate::metadata::Image;
 use crate::metadata::group_config::GroupType;
 use crate::time::Now;
@@ -125,7 +125,7 @@ impl<K> Coordinator<K> {
 
     /// Creates the group, or replaces a classic one without members. Its offsets stay.
     fn prepare_streams_group(&mut self, now: Now, edit: &mut Edit<'_, K>, joins: bool) -> Result<(), GroupError> {
-        match edit.group.roster_type() {
+        match edit.group.group_type() {
             Some(GroupType::Streams) => {}
             None if joins && edit.group.is_empty() => {
                 if edit.group.stored.is_some() {
@@ -158,7 +158,7 @@ impl<K> Coordinator<K> {
             group.volatile.layout = group.topology().map(|topology| topology.layout(&image));
         }
         check_tasks(group, beat)?;
-        note_offsets(group, beat);
+        record_task_offsets(group, beat);
         epochs::update_epoch(&image, edit, is_member_changed, |group: &StreamsGroup| {
             let topics = group.topology().into_iter().flat_map(Topology::topics);
             epochs::topics_hash(&image, topics).wrapping_add(standbys.into())
@@ -249,7 +249,7 @@ fn check_tasks(group: &StreamsGroup, beat: &Heartbeat) -> Result<(), GroupError>
 }
 
 /// Keeps the offsets that a member reports for tasks of the topology.
-fn note_offsets(group: &mut StreamsGroup, beat: &Heartbeat) {
+fn record_task_offsets(group: &mut StreamsGroup, beat: &Heartbeat) {
     if beat.offsets.iter().all(Option::is_none) {
         return;
     }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The state of a streams group.
-pub type StreamsGroup = super::roster::Roster<Streams>;
+pub type StreamsGroup = super::group_members::GroupMembers<Streams>;
 
 /// The offsets of a member's state stores, by subtopology and partition.
 pub type TaskOffsets = BTreeMap<(String, i32), i64>;

@@ -11,8 +11,8 @@
 
 use super::Volatile;
 use crate::coordinator::NotARecord;
-use crate::group::roster::records::{AnyChange, Assigned, Current, Partitions, Progress, RecordTypes, Target};
-use crate::group::roster::{self, Protocol, Roster};
+use crate::group::group_members::records::{AnyChange, Assigned, Current, Partitions, Progress, RecordTypes, Target};
+use crate::group::group_members::{self, GroupMembers, Protocol};
 use crate::group::share::records::StoredEpoch;
 use crate::group::state::Group;
 use crate::metadata::group_config::GroupType;
@@ -239,7 +239,7 @@ impl From<StoredCurrent> for Current<Tasks> {
 pub struct Streams;
 
 /// The change of a record.
-pub type Change = roster::records::Change<Streams>;
+pub type Change = group_members::records::Change<Streams>;
 
 impl Protocol for Streams {
     const TYPE: GroupType = GroupType::Streams;
@@ -254,11 +254,11 @@ impl Protocol for Streams {
     type StoredTarget = StoredTarget;
     type StoredCurrent = StoredCurrent;
 
-    fn roster<K>(group: &Group<K>) -> &Roster<Self> {
+    fn group_members<K>(group: &Group<K>) -> &GroupMembers<Self> {
         &group.streams
     }
 
-    fn roster_mut<K>(group: &mut Group<K>) -> &mut Roster<Self> {
+    fn group_members_mut<K>(group: &mut Group<K>) -> &mut GroupMembers<Self> {
         &mut group.streams
     }
 
@@ -279,17 +279,18 @@ impl Protocol for Streams {
     }
 
     /// A task has one active member, and a process has it at most once.
-    fn is_taken(roster: &Roster<Self>, member: &str, tasks: &Tasks, partition: i32) -> bool {
-        if tasks.role == Role::Active && roster.is_held_by_another(member, tasks, partition) {
+    fn is_taken(group_members: &GroupMembers<Self>, member: &str, tasks: &Tasks, partition: i32) -> bool {
+        if tasks.role == Role::Active && group_members.is_held_by_another(member, tasks, partition) {
             return true;
         }
-        let Some(own) = roster.members().get(member) else { return false };
+        let Some(own) = group_members.members().get(member) else { return false };
         let roles = [Role::Active, Role::Standby].map(|role| Tasks { role, ..tasks.clone() });
-        if !roles.iter().any(|tasks| roster.is_held_by_another(member, tasks, partition)) {
+        if !roles.iter().any(|tasks| group_members.is_held_by_another(member, tasks, partition)) {
             return false;
         }
-        let mut others = roster.members().iter().filter(|(id, it)| it.process_id == own.process_id && *id != member);
-        others.any(|(id, _)| roles.iter().any(|tasks| roster.current(id).held_since(tasks, partition).is_some()))
+        let mut others =
+            group_members.members().iter().filter(|(id, it)| it.process_id == own.process_id && *id != member);
+        others.any(|(id, _)| roles.iter().any(|tasks| group_members.current(id).held_since(tasks, partition).is_some()))
     }
 
     fn changed(volatile: &mut Volatile) {

@@ -1,10 +1,10 @@
 //! Tests of the group coordinator with a simulated log and clock.
 
-mod kept_offsets;
 mod offsets;
 mod random;
 mod rebalances;
 mod recovery;
+mod soft_deleted_offsets;
 mod static_members;
 mod transactions;
 
@@ -71,7 +71,7 @@ fn fold(records: &[LogRecord]) -> Durable {
                 }
                 Change::Generation { group, stored: Some(stored) } => drop(groups.insert(group, *stored)),
                 Change::Generation { group, stored: None } => drop(groups.remove(&group)),
-                Change::Roster { .. } => {}
+                Change::GroupMembers { .. } => {}
             },
             LogRecord::InTransaction(producer, record) => {
                 if let Change::Offset { group, topic, partition, committed: Some(committed) } = decode(record) {

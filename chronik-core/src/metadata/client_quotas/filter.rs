@@ -41,17 +41,17 @@ impl QuotaFilter {
 
     /// Adds a condition for a part, named as in Kafka.
     pub fn add(&mut self, kind: &str, part: FilterPart) -> Result<(), BadFilter> {
-        let place = match kind {
+        let slot = match kind {
             USER => &mut self.user,
             CLIENT_ID => &mut self.client_id,
             ADDRESS => &mut self.address,
             "" => return Err(BadFilter::EmptyType),
             other => return Err(BadFilter::UnknownType(other.to_owned())),
         };
-        if place.is_some() {
+        if slot.is_some() {
             return Err(BadFilter::Repeated(kind.to_owned()));
         }
-        *place = Some(match part {
+        *slot = Some(match part {
             FilterPart::Name(EntityName::Named(name)) if kind == ADDRESS => {
                 // No quota has the name of what is not an address.
                 let name = name.parse::<IpAddr>().map_or(name, address_name);

@@ -140,7 +140,7 @@ fn a_disk_that_failed_first_is_not_given_up_with_those_of_a_fallback_and_the_lea
 }
 
 #[test]
-fn the_election_waits_for_the_spare_of_a_replica_that_is_given_up() {
+fn the_election_waits_for_the_stale_copy_of_a_replica_that_is_given_up() {
     let mut cluster = Cluster::of(&[1, 2]);
     let log = cluster.one(&[1, 2], &[]);
     cluster.fence(&[2]);
@@ -148,18 +148,18 @@ fn the_election_waits_for_the_spare_of_a_replica_that_is_given_up() {
     cluster.carry_out(update_broker_states(&cluster.image, &verdict));
     cluster.unfence(&[2]);
     let offer = [(log, cluster.state(log).leader_epoch)];
-    cluster.apply(&offer_spares(&cluster.image, NodeId(1), &offer).records);
+    cluster.apply(&offer_stale_copies(&cluster.image, NodeId(1), &offer).records);
     let is = cluster.state(log);
     assert_eq!((is.leader, &is.elr, is.last_known_leader), (None, &Vec::new(), None));
     assert_eq!(is.comparison.candidates, [NodeId(1), NodeId(2)].into());
-    assert_eq!(offer_spares(&cluster.image, NodeId(1), &offer).records, [], "the request may be repeated");
+    assert_eq!(offer_stale_copies(&cluster.image, NodeId(1), &offer).records, [], "the request may be repeated");
 
     // Node 2 gives its log up, and finds a stale copy later.
     let verdict = Verdict { offline: vec![(cluster.at(2), vec![log])], ..Verdict::default() };
     cluster.carry_out(update_broker_states(&cluster.image, &verdict));
     cluster.apply(&give_up_logs(&cluster.image, NodeId(2), &offer).records);
     assert_eq!(cluster.state(log).last_known_elr, [NodeId(1)]);
-    cluster.apply(&offer_spares(&cluster.image, NodeId(1), &offer).records);
+    cluster.apply(&offer_stale_copies(&cluster.image, NodeId(1), &offer).records);
     assert_eq!(cluster.state(log).last_known_elr, [NodeId(1), NodeId(2)]);
 }
 
@@ -195,7 +195,10 @@ fn a_survivor_leads_everything_in_another_history() {
     assert!(after.brokers().keys().eq(&[NodeId(1)]));
     assert_eq!((after.cluster_id(), after.next_producer_id()), (before.cluster_id(), 1 << 32));
     assert!((SCHEMA_IDS_SKIPPED..=SCHEMA_IDS_SKIPPED_MAX).contains(&after.schema_ids_skipped()));
-    assert_eq!([after.standing(&before.mark()), before.standing(&after.mark())], [Standing::Known, Standing::Rival]);
+    assert_eq!(
+        [after.standing(&before.metadata_position()), before.standing(&after.metadata_position())],
+        [Standing::Known, Standing::Rival]
+    );
     assert_ne!(after.id_among_nodes(), before.id_among_nodes());
 }
 

@@ -1,7 +1,7 @@
 //! Rebalances: what is planned, when a plan begins, and how it is carried out.
 
+use super::super::demotion_reasons::{DemotionReason, DemotionReasons};
 use super::super::moves::MOVE_RATE;
-use super::super::obstacles::{Obstacle, Obstacles};
 use super::super::rebalancing::{DONE_MAX, Mode, PLAN, Plan, Step};
 use super::balance_fixture::*;
 use super::moves::set;
@@ -185,7 +185,7 @@ fn a_plan_waits_for_a_node_that_is_down() {
     running(cluster).into_iter().for_each(|log| assert!(cluster.catch_up(log)));
     cluster.fence(&[3]);
     assert_eq!(cluster.plan(), Planned::default());
-    assert!(cluster.hindrances().contains("The rebalance waits: the cluster is without node 3"));
+    assert!(cluster.blockers().contains("The rebalance waits: the cluster is without node 3"));
     cluster.up(3, CLEAN);
     cluster.settle();
     assert!(cluster.image.rebalancing().is_empty() && world.spread() <= 5.0);
@@ -204,8 +204,8 @@ fn a_plan_ends_early_for_other_moves_and_full_targets() {
     world.foreign.insert(NodeId(2), 45 * POINT);
     world.look(Mode::Off);
     assert_eq!(world.cluster.image.rebalancing().0.len(), MOVES_OUT_MAX);
-    let brokers = [(NodeId(2), [(Obstacle::NoRoom, String::new())].into())].into();
-    world.cluster.image.set_obstacles(Arc::new(Obstacles { brokers, ..Obstacles::default() }));
+    let brokers = [(NodeId(2), [(DemotionReason::NoSpace, String::new())].into())].into();
+    world.cluster.image.set_demotion_reasons(Arc::new(DemotionReasons { brokers, ..DemotionReasons::default() }));
     world.cluster.plan();
     let targets: Vec<_> = running(&world.cluster).iter().map(|log| world.cluster.state(*log).adding[0].0).collect();
     assert!(!targets.is_empty() && !targets.contains(&2), "{targets:?}");

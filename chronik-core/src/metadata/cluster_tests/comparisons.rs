@@ -1,9 +1,9 @@
 //! Elections that compare the logs of their candidates.
 
 use super::*;
+use crate::metadata::demotion_reasons::DemotionReasons;
 use crate::metadata::features::{RELEASE, RELEASE_0_6};
 use crate::metadata::log_comparison::{Comparison, LogEnd, ReportedEnd};
-use crate::metadata::obstacles::Obstacles;
 use crate::metadata::undo::{Command, Restore};
 use crate::time::Monotonic;
 use std::time::Duration;
@@ -243,7 +243,7 @@ fn a_leader_that_is_cut_off_does_not_hand_over_to_a_shorter_log() {
         let (mut cluster, log) = crashed(&[1, 2, 3]);
         assert_eq!(cluster.compare(log, &[(1, 0, 40), (2, 0, 30), (3, 0, end)], START), Some(1));
         let cut_links = [(NodeId(1), NodeId(2)), (NodeId(1), NodeId(3))].into();
-        cluster.image.set_obstacles(Obstacles { cut_links, ..Obstacles::default() }.into());
+        cluster.image.set_demotion_reasons(DemotionReasons { cut_links, ..DemotionReasons::default() }.into());
         cluster.carry_out(hand_over_leaders(&cluster.image, 1));
         assert_eq!(cluster.state(log).leader, Some(NodeId(leader)));
     }

@@ -20,14 +20,15 @@ impl World {
     }
 
     /// For each node, the partitions of a topic in which it has one of the first `places` replicas.
-    fn counts(&self, topic: &str, places: usize) -> Vec<usize> {
+    fn counts(&self, topic: &str, replicas_max: usize) -> Vec<usize> {
         let partitions = &self.cluster.image.topic(topic).expect("a topic").partitions;
-        let has = |node| partitions.iter().filter(|it| it.replicas.iter().take(places).any(|it| it == node)).count();
+        let has =
+            |node| partitions.iter().filter(|it| it.replicas.iter().take(replicas_max).any(|it| it == node)).count();
         self.cluster.image.brokers().keys().map(has).collect()
     }
 
     fn add_on_three(&mut self, partitions: usize, bytes: u64) {
-        let replicas = |number: usize| (0..3).map(|place| ((number + place) % 3) as i32 + 1).collect();
+        let replicas = |number: usize| (0..3).map(|index| ((number + index) % 3) as i32 + 1).collect();
         self.add(&(0..partitions).map(|number| (replicas(number), bytes, 0)).collect::<Vec<_>>());
     }
 }
@@ -77,7 +78,7 @@ fn repeated_rebalances_come_to_an_end() {
             let (largest, replicas) = ([1_000, POINT / 100, 2 * POINT][rng.index(3)], 1 + rng.index(3));
             let mut partition = |_| {
                 let first = rng.index(4);
-                ((0..replicas).map(|place| ((first + place) % 4) as i32 + 1).collect(), rng.below(largest), 0)
+                ((0..replicas).map(|index| ((first + index) % 4) as i32 + 1).collect(), rng.below(largest), 0)
             };
             world.add(&(0..15).map(&mut partition).collect::<Vec<_>>());
         }

@@ -1,8 +1,8 @@
 //! The limit of the disks that receive replicas.
 
+use super::super::cluster_space::ClusterSpace;
 use super::super::moves::{DISK_PERCENT, REPLICAS};
 use super::super::rebalancing::{PLAN, Plan, Step};
-use super::super::rooms::Rooms;
 use super::balance_fixture::*;
 use super::moves::set;
 use super::*;
@@ -10,8 +10,8 @@ use std::sync::Arc;
 
 impl World {
     fn measure(&mut self) {
-        let rooms = Rooms::new(&self.cluster.image, &self.loads());
-        self.cluster.image.set_rooms(Arc::new(rooms));
+        let cluster_space = ClusterSpace::new(&self.cluster.image, &self.loads());
+        self.cluster.image.set_cluster_space(Arc::new(cluster_space));
     }
 }
 
@@ -26,9 +26,9 @@ fn beside(percents: [u64; 2]) -> World {
 #[test]
 fn a_drain_waits_for_a_measurement_and_fills_the_disks_up_to_the_limit() {
     let mut world = beside([80, 75]);
-    world.cluster.image.set_rooms(Arc::default());
+    world.cluster.image.set_cluster_space(Arc::default());
     world.cluster.drain(1).expect("two nodes remain");
-    assert_eq!((world.cluster.plan(), world.cluster.hindrances()), (Planned::default(), String::new()));
+    assert_eq!((world.cluster.plan(), world.cluster.blockers()), (Planned::default(), String::new()));
     // Several rounds use one measurement, and later ones find running copies.
     world.measure();
     world.cluster.plan();
@@ -37,7 +37,7 @@ fn a_drain_waits_for_a_measurement_and_fills_the_disks_up_to_the_limit() {
     assert_eq!(world.percents(), [6.0, 84.0, 85.0]);
     world.measure();
     assert_eq!(world.cluster.plan(), Planned::default());
-    let why = world.cluster.hindrances();
+    let why = world.cluster.blockers();
     assert!(why.contains("beyond 85 %") && why.contains(DISK_PERCENT), "{why}");
     world.cluster.alter("", DISK_PERCENT, set(90)).expect("accepted");
     world.cluster.settle();
@@ -51,7 +51,7 @@ fn new_replicas_avoid_a_full_disk() {
     world.measure();
     world.cluster.settle();
     assert_eq!(world.percents(), [20.0, 90.0, 30.0]);
-    assert!(world.cluster.hindrances().contains("the disk of node 2 beyond"), "{}", world.cluster.hindrances());
+    assert!(world.cluster.blockers().contains("the disk of node 2 beyond"), "{}", world.cluster.blockers());
     world.sizes.values_mut().for_each(|size| size.0 = POINT / 100);
     world.measure();
     world.cluster.settle();

@@ -1,8 +1,8 @@
 //! Restarts: whether a node may stop, when it is back, and when it leads again.
 
 use super::*;
+use crate::metadata::demotion_reasons::{DemotionReason, DemotionReasons};
 use crate::metadata::health::{self, NodeAnswer, Survey, Voter};
-use crate::metadata::obstacles::{Obstacle, Obstacles};
 use crate::time::Monotonic;
 use std::time::Duration;
 
@@ -21,16 +21,16 @@ impl Cluster {
     fn reasons_with(
         &self,
         answers: &BTreeMap<NodeId, NodeAnswer>,
-        obstacles: &Obstacles,
+        demotion_reasons: &DemotionReasons,
         stopping: Option<i32>,
     ) -> Vec<&str> {
-        let survey = Survey::new(&self.image, &voters(&[1, 2, 3]), answers, obstacles);
+        let survey = Survey::new(&self.image, &voters(&[1, 2, 3]), answers, demotion_reasons);
         let reasons = survey.reasons(&health::replicas(&self.image, &|name| name), stopping.map(NodeId));
         reasons.into_iter().map(|reason| reason.name).collect()
     }
 
     fn reasons(&self, answering: &[i32], stopping: Option<i32>) -> Vec<&str> {
-        self.reasons_with(&answers(answering), &Obstacles::default(), stopping)
+        self.reasons_with(&answers(answering), &DemotionReasons::default(), stopping)
     }
 
     fn awaited(&self, id: i32) -> Option<String> {
@@ -82,19 +82,19 @@ fn only_the_partitions_of_a_node_depend_on_it() {
 fn a_node_does_not_count_if_it_knows_more_than_the_metadata() {
     let mut cluster = Cluster::of(&[1, 2, 3, 4]);
     cluster.one(&[1, 2, 4], MIN_2);
-    let (none, usual) = (Obstacles::default(), NodeAnswer::default());
-    let full = BTreeMap::from([(NodeId(4), [(Obstacle::NoRoom, String::new())].into())]);
-    for (answer, obstacles, cause) in [
+    let (none, usual) = (DemotionReasons::default(), NodeAnswer::default());
+    let full = BTreeMap::from([(NodeId(4), [(DemotionReason::NoSpace, String::new())].into())]);
+    for (answer, demotion_reasons, cause) in [
         (NodeAnswer { not_ready: Some("stopping".into()), ..usual.clone() }, &none, "node"),
         (NodeAnswer { failed_logs: 1, ..usual.clone() }, &none, "node"),
         (NodeAnswer { unreachable: [NodeId(2)].into(), ..usual.clone() }, &none, "link"),
-        (usual.clone(), &Obstacles { brokers: full, ..Obstacles::default() }, "node"),
+        (usual.clone(), &DemotionReasons { brokers: full, ..DemotionReasons::default() }, "node"),
     ] {
         let mut answers = answers(&[1, 2, 3]);
         answers.insert(NodeId(4), answer);
-        assert_eq!(cluster.reasons_with(&answers, obstacles, None), [cause]);
-        assert_eq!(cluster.reasons_with(&answers, obstacles, Some(1)), ["min_insync_replicas", cause]);
-        assert_eq!(cluster.reasons_with(&answers, obstacles, Some(4)), YES);
+        assert_eq!(cluster.reasons_with(&answers, demotion_reasons, None), [cause]);
+        assert_eq!(cluster.reasons_with(&answers, demotion_reasons, Some(1)), ["min_insync_replicas", cause]);
+        assert_eq!(cluster.reasons_with(&answers, demotion_reasons, Some(4)), YES);
     }
 }
 
@@ -102,9 +102,9 @@ fn a_node_does_not_count_if_it_knows_more_than_the_metadata() {
 fn a_node_whose_disks_take_no_new_replicas_still_counts() {
     let mut cluster = Cluster::of(&[1, 2, 3]);
     cluster.one(&[1, 2, 3], MIN_2);
-    let brokers = BTreeMap::from([(NodeId(3), [(Obstacle::NoDisk, String::new())].into())]);
-    let obstacles = Obstacles { brokers, ..Obstacles::default() };
-    assert_eq!(cluster.reasons_with(&answers(&[1, 2, 3]), &obstacles, Some(1)), YES);
+    let brokers = BTreeMap::from([(NodeId(3), [(DemotionReason::NoDisk, String::new())].into())]);
+    let demotion_reasons = DemotionReasons { brokers, ..DemotionReasons::default() };
+    assert_eq!(cluster.reasons_with(&answers(&[1, 2, 3]), &demotion_reasons, Some(1)), YES);
 }
 
 #[test]

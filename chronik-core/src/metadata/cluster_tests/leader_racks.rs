@@ -4,8 +4,8 @@ use super::balance_fixture::{POINT, World};
 use super::moves::set;
 use super::*;
 use crate::metadata::controller::balance::{Reason, propose_on_request};
+use crate::metadata::demotion_reasons::{DemotionReason, DemotionReasons};
 use crate::metadata::leader_racks::LEADER_RACKS;
-use crate::metadata::obstacles::{Obstacle, Obstacles};
 use crate::metadata::rebalancing::{Mode, Step};
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ fn rebalance(cluster: &mut Cluster) -> usize {
 }
 
 fn fill_disk(cluster: &mut Cluster, node: i32) {
-    let brokers = BTreeMap::from([(NodeId(node), [(Obstacle::NoRoom, "the disk is full".to_owned())].into())]);
-    cluster.image.set_obstacles(Arc::new(Obstacles { brokers, ..Obstacles::default() }));
+    let brokers = BTreeMap::from([(NodeId(node), [(DemotionReason::NoSpace, "the disk is full".to_owned())].into())]);
+    cluster.image.set_demotion_reasons(Arc::new(DemotionReasons { brokers, ..DemotionReasons::default() }));
     cluster.carry_out(hand_over_leaders(&cluster.image, LEADER_MOVES_PER_ROUND));
 }
 
@@ -119,7 +119,7 @@ fn elections_prefer_the_rack_only_among_fit_replicas() {
     fill_disk(&mut cluster, 3);
     assert_eq!(rebalance(&mut cluster), 0);
     assert_eq!(leader(&cluster, log), 2);
-    cluster.image.set_obstacles(Arc::default());
+    cluster.image.set_demotion_reasons(Arc::default());
     assert_eq!(rebalance(&mut cluster), 1);
     assert_eq!(leader(&cluster, log), 3, "it does not wait for the first replica in the rack");
     cluster.carry_out(replace_damaged_leader(&cluster.image, NodeId(3), &[(log, NodeId(2))]));

@@ -1,7 +1,7 @@
 //! The loss that is printed before an order.
 
 use super::*;
-use crate::copies::Kind::{self, Serving, Spare};
+use crate::copies::Kind::{self, Serving, StaleCopy};
 use crate::copies::inventory::{Examined, Extent, Holding, Inventory, Unexamined};
 use crate::copies::loss::{Continues, Loss, OPEN, PartitionLoss, loss};
 use crate::metadata::controller::forecast::Order;
@@ -13,15 +13,15 @@ fn extent(end: i64, epoch: i32) -> Extent {
 /// Each log with its end and last epoch. A stale copy is the best log of its node.
 fn logs(logs: &[(Kind, i64, i32)]) -> Holding {
     let copy = |&(kind, end, epoch): &(Kind, i64, i32)| Examined {
-        is_promotable: kind == Spare,
-        ..Examined::new(if kind == Spare { "/b" } else { "/a" }.into(), kind, Some(extent(end, epoch)))
+        is_promotable: kind == StaleCopy,
+        ..Examined::new(if kind == StaleCopy { "/b" } else { "/a" }.into(), kind, Some(extent(end, epoch)))
     };
     Holding { copies: logs.iter().map(copy).collect(), ..Holding::default() }
 }
 
 fn without_disk(had: Option<Extent>, holding: Holding) -> Holding {
     let disk = Unexamined {
-        place: Some("/a".into()),
+        location: Some("/a".into()),
         why: "the disk is offline".into(),
         had,
         has_logs: false,
@@ -35,7 +35,7 @@ fn give_up() -> Order {
 }
 
 fn on(node: i32, kind: Kind) -> Continues {
-    Continues::Copy { node, place: if kind == Spare { "/b" } else { "/a" }.into(), kind }
+    Continues::Copy { node, location: if kind == StaleCopy { "/b" } else { "/a" }.into(), kind }
 }
 
 fn bounds(ranges: &[std::ops::Range<i64>]) -> Vec<(i64, i64)> {
@@ -70,11 +70,11 @@ impl Cluster {
 }
 
 #[test]
-fn the_best_spare_continues_when_a_disk_is_given_up() {
+fn the_best_stale_copy_continues_when_a_disk_is_given_up() {
     let cluster = Cluster::after_failed_disk(&[1, 2, 3], &[]);
     let holdings = [
         without_disk(Some(extent(10_000, 0)), logs(&[])),
-        logs(&[(Serving, 100, 0), (Spare, 9_000, 0)]),
+        logs(&[(Serving, 100, 0), (StaleCopy, 9_000, 0)]),
         logs(&[(Serving, 500, 0)]),
     ];
     let lines = [
@@ -98,7 +98,7 @@ fn the_best_spare_continues_when_a_disk_is_given_up() {
 }
 
 #[test]
-fn what_only_an_unexamined_place_can_show_may_be_lost() {
+fn what_only_an_unexamined_location_can_show_may_be_lost() {
     let cluster = Cluster::after_failed_disk(&[1, 2, 3], &[("cleanup.policy", "compact")]);
     let mut behind = logs(&[(Serving, 100, 0)]);
     behind.copies[0].extent = Some(Extent { high_watermark: 90, ..extent(100, 0) });
@@ -115,13 +115,13 @@ fn what_only_an_unexamined_place_can_show_may_be_lost() {
 }
 
 #[test]
-fn an_only_copy_continues_with_its_spare_or_an_empty_log() {
+fn an_only_copy_continues_with_its_stale_copy_or_an_empty_log() {
     let cluster = Cluster::after_failed_disk(&[1], &[]);
     let had = Some(extent(30, 0));
     let empty = cluster.loss(&give_up(), &[without_disk(had, logs(&[]))]);
     assert_eq!((&empty.continues, bounds(&empty.lost)), (&Continues::Empty { node: 1 }, vec![(0, 30)]));
-    let spare = cluster.loss(&give_up(), &[without_disk(None, logs(&[(Spare, 20, 0)]))]);
-    assert_eq!((&spare.continues, bounds(&spare.doubtful)), (&on(1, Spare), vec![(20, OPEN)]));
+    let stale_copy = cluster.loss(&give_up(), &[without_disk(None, logs(&[(StaleCopy, 20, 0)]))]);
+    assert_eq!((&stale_copy.continues, bounds(&stale_copy.doubtful)), (&on(1, StaleCopy), vec![(20, OPEN)]));
 
     let mut older_disk = without_disk(had, logs(&[]));
     older_disk.unexamined[0].has_logs = true;
@@ -133,7 +133,7 @@ fn an_only_copy_continues_with_its_spare_or_an_empty_log() {
 }
 
 #[test]
-fn a_restored_only_copy_continues_with_its_spare_if_its_disk_was_given_up() {
+fn a_restored_only_copy_continues_with_its_stale_copy_if_its_disk_was_given_up() {
     for is_known_offline in [false, true] {
         let mut cluster = Cluster::of(&[1]);
         let log = cluster.one(&[1], &[]);
@@ -141,12 +141,12 @@ fn a_restored_only_copy_continues_with_its_spare_if_its_disk_was_given_up() {
         let offline = vec![(cluster.at(1), Vec::from_iter(is_known_offline.then_some(log)))];
         cluster.carry_out(update_broker_states(&cluster.image, &Verdict { offline, ..Verdict::default() }));
         let order = Order::Restore { topic_id: log.topic.0 };
-        let spare = logs(&[(Spare, 200, 0)]);
-        let found = cluster.loss(&order, &[Holding { is_given_up: true, ..spare.clone() }]);
-        assert_eq!((&found.continues, bounds(&found.doubtful)), (&on(1, Spare), vec![(200, OPEN)]));
+        let stale_copy = logs(&[(StaleCopy, 200, 0)]);
+        let found = cluster.loss(&order, &[Holding { is_given_up: true, ..stale_copy.clone() }]);
+        assert_eq!((&found.continues, bounds(&found.doubtful)), (&on(1, StaleCopy), vec![(200, OPEN)]));
         assert!(found.lost.is_empty() && found.deleted_can_return);
 
-        let found = cluster.loss(&order, &[without_disk(None, spare)]);
+        let found = cluster.loss(&order, &[without_disk(None, stale_copy)]);
         assert!(matches!(found.continues, Continues::Waits { .. } | Continues::Undecided), "{found:?}");
         assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![], vec![(0, OPEN)]));
     }
@@ -159,7 +159,7 @@ fn no_log_continues_while_a_replica_waits_for_a_disk() {
     let other_disk = Order::GiveUpDisk { node: 1, path: "/c".into(), is_replaced: false };
     for order in [serve_copy, other_disk] {
         let found = cluster.loss(&order, &[without_disk(Some(extent(30, 0)), logs(&[]))]);
-        assert_eq!(found.continues, Continues::Waits { node: 1, place: "/a".into() });
+        assert_eq!(found.continues, Continues::Waits { node: 1, location: "/a".into() });
         assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![], vec![(0, 30)]));
     }
 }
@@ -192,7 +192,7 @@ fn damage_is_lost_unless_another_log_may_have_it() {
     assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![(10, 20)], vec![(50, 60)]));
     assert!(!found.reuses_offsets && !found.deleted_can_return);
 
-    holdings[1].copies.extend(logs(&[(Spare, 30, 0)]).copies);
+    holdings[1].copies.extend(logs(&[(StaleCopy, 30, 0)]).copies);
     let found = cluster.loss(&Order::GiveUpDamage { topic: "t0".into(), found: Vec::new() }, &holdings);
     assert_eq!((bounds(&found.lost), bounds(&found.doubtful)), (vec![], vec![(10, 20), (50, 60)]));
 }
@@ -269,8 +269,8 @@ fn serving_a_copy_names_no_certain_loss_if_the_log_that_continues_is_unknown() {
     cluster.one(&[1], &[]);
     let order = Order::ServeCopy { node: 1, topics: vec!["t0".into()] };
 
-    let mut with_unopened = logs(&[(Spare, 12, 0)]);
-    with_unopened.copies.push(Examined::new("/a".into(), Spare, None));
+    let mut with_unopened = logs(&[(StaleCopy, 12, 0)]);
+    with_unopened.copies.push(Examined::new("/a".into(), StaleCopy, None));
     let loss = cluster.loss(&order, &[with_unopened]);
     assert_eq!((bounds(&loss.lost), bounds(&loss.doubtful)), (vec![], vec![(0, OPEN)]));
 

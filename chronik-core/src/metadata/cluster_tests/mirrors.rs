@@ -2,17 +2,16 @@
 
 use super::*;
 use crate::metadata::backup::{EPOCHS_SKIPPED, NewBroker, PRODUCER_IDS_SKIPPED};
+use crate::metadata::demotion_reasons::DemotionReason;
 use crate::metadata::image::ConfigResource;
 use crate::metadata::mirror::records::Encoded;
 use crate::metadata::mirror::*;
-use crate::metadata::obstacles::Obstacle;
 use crate::metadata::records::NotARecord;
 use crate::metadata::snapshot::config_record;
 use crate::metadata::survivor::{Survivor, continue_alone};
 use crate::metadata::topic_config::check_tiering;
 use crate::metadata::undo::{Command, Restore};
-use crate::partition::mirrored::State;
-use crate::partition::mirrored::State::*;
+use crate::partition::mirrored::State::{self, *};
 use crate::problems::{self, Kind, MirrorFacts};
 use crate::security::acl::{Acl, RawAcl};
 use crate::time::Timestamp;
@@ -268,7 +267,8 @@ fn each_problem_is_found_in_its_state_only() {
     assert_eq!(MirrorFacts::all(&cluster.image)[0].written_at_source(), 3);
     assert_eq!(cluster.problems(31 * MINUTE), [Kind::SourceWrittenAfterSwitch, Kind::GroupOnBothSides]);
     assert_eq!(cluster.problems(40 * MINUTE), [Kind::SourceWrittenAfterSwitch]);
-    let names_finish = |image: &Image| problems::remedy_in(image, Obstacle::NoRoom).contains("chronik mirror finish");
+    let names_finish =
+        |image: &Image| problems::remedy_in(image, DemotionReason::NoSpace).contains("chronik mirror finish");
     assert!(names_finish(&cluster.image));
     cluster.pass(id, &[Finished]);
     assert_eq!((cluster.problems(31 * MINUTE), names_finish(&cluster.image)), (vec![], false));

@@ -1,8 +1,8 @@
 //! Drains, and topics that get more replicas: a test for each rule.
 
 use super::super::ConfigResource;
+use super::super::demotion_reasons::{DemotionReason, DemotionReasons};
 use super::super::moves::{DEFAULT_REPLICAS, DEPARTED, DRAIN, MOVE_RATE, REPLICAS};
-use super::super::obstacles::{Obstacle, Obstacles};
 use super::*;
 use crate::names;
 use std::sync::Arc;
@@ -64,8 +64,8 @@ impl Cluster {
         panic!("the moves do not end");
     }
 
-    pub(super) fn hindrances(&self) -> String {
-        hindrances(&self.image, &BTreeSet::new()).join("\n")
+    pub(super) fn blockers(&self) -> String {
+        blockers(&self.image, &BTreeSet::new()).join("\n")
     }
 
     pub(super) fn in_racks(racks: &[&str]) -> Self {
@@ -245,23 +245,22 @@ fn only_requested_moves_are_throttled_and_they_end_with_their_request() {
 #[test]
 fn each_cause_that_stops_a_drain_is_named() {
     let mut cluster = Cluster::of(&[1, 2, 3, 4]);
-    let says =
-        |cluster: &Cluster, words: &str| assert!(cluster.hindrances().contains(words), "{}", cluster.hindrances());
+    let says = |cluster: &Cluster, words: &str| assert!(cluster.blockers().contains(words), "{}", cluster.blockers());
     let log = cluster.one(&[2, 1, 3], &[("min.insync.replicas", "3")]);
     cluster.drain(1).expect("accepted");
-    assert_eq!(cluster.hindrances(), "", "the move only has not begun");
+    assert_eq!(cluster.blockers(), "", "the move only has not begun");
     cluster.fence(&[4]);
     assert_eq!(cluster.plan().moves, 0);
     says(&cluster, "Partition t0-0 cannot get another replica: all nodes without one are down or full. Start node 4");
     cluster.unfence(&[4]);
-    assert_eq!((cluster.plan().moves, cluster.hindrances()), (1, String::new()));
-    let full = [(NodeId(4), [(Obstacle::NoRoom, String::new())].into())].into();
-    cluster.image.set_obstacles(Arc::new(Obstacles { brokers: full, ..Obstacles::default() }));
+    assert_eq!((cluster.plan().moves, cluster.blockers()), (1, String::new()));
+    let full = [(NodeId(4), [(DemotionReason::NoSpace, String::new())].into())].into();
+    cluster.image.set_demotion_reasons(Arc::new(DemotionReasons { brokers: full, ..DemotionReasons::default() }));
     says(&cluster, "Free up space on node 4");
     let cut_links = [(NodeId(2), NodeId(4))].into();
-    cluster.image.set_obstacles(Arc::new(Obstacles { cut_links, ..Obstacles::default() }));
+    cluster.image.set_demotion_reasons(Arc::new(DemotionReasons { cut_links, ..DemotionReasons::default() }));
     says(&cluster, "no replication connection to node 4");
-    cluster.image.set_obstacles(Arc::default());
+    cluster.image.set_demotion_reasons(Arc::default());
     cluster.fence(&[4]);
     says(&cluster, "Start or drain node 4");
     cluster.unfence(&[4]);
@@ -273,10 +272,10 @@ fn each_cause_that_stops_a_drain_is_named() {
     cluster.up(5, CLEAN);
     cluster.drain(3).expect("accepted");
     cluster.settle();
-    assert_eq!((cluster.state(log).replicas.clone(), cluster.hindrances()), (nodes(&[2, 4, 5]), String::new()));
+    assert_eq!((cluster.state(log).replicas.clone(), cluster.blockers()), (nodes(&[2, 4, 5]), String::new()));
     cluster.fence(&[4, 5]);
-    assert!(hindrances(&cluster.image, &ids(&[1, 2, 3]))[0].contains("Node 4 is to get the vote"));
-    assert!(hindrances(&cluster.image, &ids(&[1, 2, 4, 5]))[0].contains("no majority. Start nodes 4 and 5"));
+    assert!(blockers(&cluster.image, &ids(&[1, 2, 3]))[0].contains("Node 4 is to get the vote"));
+    assert!(blockers(&cluster.image, &ids(&[1, 2, 4, 5]))[0].contains("no majority. Start nodes 4 and 5"));
 }
 
 #[test]
@@ -289,7 +288,7 @@ fn a_move_to_a_drained_node_keeps_the_replica_that_it_would_remove() {
         cluster.fence(&[3]);
         cluster.drain(3).expect("accepted");
         cluster.settle();
-        assert_eq!((cluster.state(log).replicas.clone(), cluster.hindrances()), (nodes(&[1, 2, 4]), String::new()));
+        assert_eq!((cluster.state(log).replicas.clone(), cluster.blockers()), (nodes(&[1, 2, 4]), String::new()));
     }
 }
 
@@ -301,7 +300,7 @@ fn the_only_copy_on_a_dead_node_is_not_given_up() {
     cluster.drain(1).expect("accepted");
     cluster.settle();
     assert_eq!([only, replicated].map(|log| cluster.state(log).replicas.clone()), [nodes(&[1]), nodes(&[3, 2])]);
-    assert!(cluster.hindrances().contains("Partition t0-0 has no leader to copy from. Start node 1."));
+    assert!(cluster.blockers().contains("Partition t0-0 has no leader to copy from. Start node 1."));
     assert_eq!(remove_drained(&cluster.image, &BTreeSet::new()), None);
     cluster.up(1, CLEAN);
     cluster.settle();

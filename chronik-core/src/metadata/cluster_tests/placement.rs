@@ -1,7 +1,7 @@
 //! Placement and reassignment of replicas.
 
 use super::*;
-use crate::metadata::obstacles::{Obstacle, Obstacles};
+use crate::metadata::demotion_reasons::{DemotionReason, DemotionReasons};
 use crate::names;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -189,14 +189,14 @@ fn the_replication_factor_of_the_offsets_topic_is_limited_by_the_cluster_size() 
 
 #[test]
 fn a_node_without_a_usable_disk_gets_a_replica_last_and_does_not_lead_first() {
-    for obstacle in [Obstacle::NoRoom, Obstacle::NoDisk] {
+    for reason in [DemotionReason::NoSpace, DemotionReason::NoDisk] {
         let mut cluster = Cluster::of(&[1, 2, 3, 4]);
         cluster.fence(&[4]);
-        let hinder = |cluster: &mut Cluster, all: &[(i32, Obstacle)]| {
+        let set_faults = |cluster: &mut Cluster, all: &[(i32, DemotionReason)]| {
             let brokers = all.iter().map(|(node, it)| (NodeId(*node), [(*it, String::new())].into())).collect();
-            cluster.image.set_obstacles(Arc::new(Obstacles { brokers, ..Obstacles::default() }));
+            cluster.image.set_demotion_reasons(Arc::new(DemotionReasons { brokers, ..DemotionReasons::default() }));
         };
-        hinder(&mut cluster, &[(2, obstacle)]);
+        set_faults(&mut cluster, &[(2, reason)]);
         // The nodes that get replicas, and those that get the first ones.
         let placed = |cluster: &mut Cluster, factor| {
             let name = format!("placed-{}", cluster.topics);
@@ -206,11 +206,11 @@ fn a_node_without_a_usable_disk_gets_a_replica_last_and_does_not_lead_first() {
             let holders = BTreeSet::from_iter(all.iter().copied().flatten().map(|node| node.0));
             (Vec::from_iter(holders), Vec::from_iter(BTreeSet::from_iter(all.iter().map(|it| it[0].0))))
         };
-        assert_eq!(placed(&mut cluster, 2), (vec![1, 3], vec![1, 3]), "{obstacle:?}");
+        assert_eq!(placed(&mut cluster, 2), (vec![1, 3], vec![1, 3]), "{reason:?}");
         assert_eq!(placed(&mut cluster, 3), (vec![1, 3, 4], vec![1, 3]));
         assert_eq!(placed(&mut cluster, 4), (vec![1, 2, 3, 4], vec![1, 3]));
 
-        hinder(&mut cluster, &[(1, Obstacle::Certificate), (2, obstacle)]);
+        set_faults(&mut cluster, &[(1, DemotionReason::Certificate), (2, reason)]);
         for (assigned, leader) in [(&[2, 3][..], 3), (&[2, 1], 1), (&[2], 2)] {
             let log = cluster.one(assigned, &[]);
             assert_eq!(
@@ -218,7 +218,7 @@ fn a_node_without_a_usable_disk_gets_a_replica_last_and_does_not_lead_first() {
                 (&nodes(assigned), Some(NodeId(leader)))
             );
         }
-        hinder(&mut cluster, &[(1, obstacle), (2, obstacle), (3, obstacle)]);
+        set_faults(&mut cluster, &[(1, reason), (2, reason), (3, reason)]);
         assert_eq!(placed(&mut cluster, 1), (vec![1, 2, 3], vec![1, 2, 3]));
     }
 }
@@ -234,7 +234,7 @@ fn a_drained_node_gets_a_replica_only_instead_of_one_without_a_usable_disk() {
     };
     assert_eq!(holders(&mut cluster, "before"), [1, 3].into());
 
-    let brokers = [(NodeId(3), [(Obstacle::NoDisk, String::new())].into())].into();
-    cluster.image.set_obstacles(Arc::new(Obstacles { brokers, ..Obstacles::default() }));
+    let brokers = [(NodeId(3), [(DemotionReason::NoDisk, String::new())].into())].into();
+    cluster.image.set_demotion_reasons(Arc::new(DemotionReasons { brokers, ..DemotionReasons::default() }));
     assert_eq!(holders(&mut cluster, "after"), [1, 2].into());
 }

@@ -110,7 +110,7 @@ fn run(seed: u64) {
             assert_eq!(partition.unclean_epoch, None);
         }
     }
-    assert_eq!(hindrances(&cluster.image, &BTreeSet::new()), [""; 0]);
+    assert_eq!(blockers(&cluster.image, &BTreeSet::new()), [""; 0]);
 }
 
 #[test]

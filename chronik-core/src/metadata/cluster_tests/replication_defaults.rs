@@ -79,7 +79,7 @@ fn a_topic_gets_the_replica_of_a_voter_that_registers_later() {
     cluster.topic("assigned", &[&[1]], &[]);
     cluster.settle();
     assert_eq!(cluster.replica_counts("default"), (vec![2, 2], Some(3)));
-    assert!(cluster.hindrances().contains("Start or add a node"), "{}", cluster.hindrances());
+    assert!(cluster.blockers().contains("Start or add a node"), "{}", cluster.blockers());
     cluster.up(3, CLEAN);
     cluster.settle();
     assert_eq!(cluster.replica_counts("default"), (vec![3, 3], None));
@@ -94,7 +94,7 @@ fn a_topic_gets_the_replica_of_a_cordoned_node_when_the_cordon_ends() {
     assert_eq!(cluster.try_topic("t", -1), Ok(2));
     cluster.settle();
     assert_eq!(cluster.replica_counts("t"), (vec![2, 2], Some(3)));
-    assert!(cluster.hindrances().contains("--node 2 --reset cordoned.log.dirs"), "{}", cluster.hindrances());
+    assert!(cluster.blockers().contains("--node 2 --reset cordoned.log.dirs"), "{}", cluster.blockers());
     cluster.cordon(2, AlterOp::Delete);
     cluster.settle();
     assert_eq!(cluster.replica_counts("t"), (vec![3, 3], None));
@@ -175,10 +175,10 @@ fn a_deleted_topic_is_restored_with_the_minimum_of_the_present_level() {
     let mut cluster = Cluster::at_release(&[1, 2, 3], RELEASE_0_5);
     cluster.one(&[1, 2, 3], &[]);
     let deleted = Record::TopicDeleted(crate::metadata::records::TopicDeletedRecord { topic_id: vec![1; 16] });
-    cluster.carry_out(keep_deleted_topics(&cluster.image, Decision::new(vec![deleted], ()), crate::time::Timestamp(1)));
+    cluster.carry_out(soft_delete_topics(&cluster.image, Decision::new(vec![deleted], ()), crate::time::Timestamp(1)));
     cluster.set_level(RELEASE, RELEASE_0_6, UpdateKind::Upgrade).expect("supported");
-    let kept = cluster.image.kept_topics().next().expect("it is kept");
-    assert_eq!(kept.partitions[0].in_sync_min(&kept.config), 2);
+    let soft_deleted = cluster.image.soft_deleted_topics().next().expect("it is kept");
+    assert_eq!(soft_deleted.partitions[0].in_sync_min(&soft_deleted.config), 2);
 }
 
 #[test]

@@ -89,7 +89,7 @@ fn a_lower_default_of_one_broker_is_undone_also_before_the_upgrade() {
         let alteration = ResourceAlteration { resource: AlterResource { kind: 4, name: "2".into() }, configs };
         let decision = alter_configs(&cluster.image, &[alteration], SuperUsers::Any);
         assert_eq!(
-            cluster.carry_out_and_compare(keep_removed_records(&cluster.image, decision, Timestamp(0)))[0].1,
+            cluster.carry_out_and_compare(soft_delete_removed_records(&cluster.image, decision, Timestamp(0)))[0].1,
             Ok(())
         );
         assert_eq!(cluster.command("t", Command::RestoreRecords(id)), Ok(()));

@@ -7,7 +7,7 @@
 //! truncates committed records without such an election.
 
 use super::*;
-use crate::metadata::obstacles::{Obstacle, Obstacles, link};
+use crate::metadata::demotion_reasons::{DemotionReason, DemotionReasons, link};
 use crate::metadata::topic_config::Durability;
 use crate::rng::{Rng, Seed};
 use std::sync::Arc;
@@ -256,9 +256,12 @@ impl Simulation {
         let common = ours.iter().zip(&theirs).take_while(|(a, b)| a == b).count();
         if common < ours.len() {
             // A replica may only truncate committed records if its metadata contains the unclean epoch.
-            let (mark, committed) = self.committed.get(&log).cloned().unwrap_or_default();
+            let (unclean_epoch, committed) = self.committed.get(&log).cloned().unwrap_or_default();
             let cut: Vec<_> = ours[common..].iter().filter(|record| committed.contains(record)).collect();
-            assert!(cut.is_empty() || unclean > mark, "{log}: {follower} truncates committed records: {cut:?}");
+            assert!(
+                cut.is_empty() || unclean > unclean_epoch,
+                "{log}: {follower} truncates committed records: {cut:?}"
+            );
             ours.truncate(common);
         }
         let upto = upto.max(ours.len());
@@ -301,21 +304,21 @@ impl Simulation {
             return;
         }
         leads.high_watermark = least;
-        let mark = state.unclean_epoch;
-        let (known_mark, committed) = self.committed.entry(log).or_default();
-        if mark < *known_mark {
+        let unclean_epoch = state.unclean_epoch;
+        let (known_unclean_epoch, committed) = self.committed.entry(log).or_default();
+        if unclean_epoch < *known_unclean_epoch {
             // The records were committed by a leader that was replaced in an unclean election.
             return;
         }
         let now = records[..least].to_vec();
-        if mark == *known_mark {
+        if unclean_epoch == *known_unclean_epoch {
             let both = committed.len().min(now.len());
             assert_eq!(committed[..both], now[..both], "{log}: an offset has two committed records");
         }
-        if now.len() > committed.len() || mark > *known_mark {
+        if now.len() > committed.len() || unclean_epoch > *known_unclean_epoch {
             *committed = now;
         }
-        *known_mark = mark;
+        *known_unclean_epoch = unclean_epoch;
     }
 
     fn sync(&mut self, id: i32, log: LogId) {
@@ -361,17 +364,17 @@ impl Simulation {
         self.posted.push((NodeId(id), AlterPartitions { broker_epoch, seq, partitions: vec![wanted] }));
     }
 
-    fn any_obstacles(&mut self) -> Obstacles {
+    fn any_demotion_reasons(&mut self) -> DemotionReasons {
         let (full, cut) = (self.any_brokers(), self.any_broker());
         let full = full.into_iter().filter(|_| self.rng.once_in(2));
-        let brokers = full.map(|id| (NodeId(id), BTreeMap::from([(Obstacle::NoRoom, String::new())]))).collect();
+        let brokers = full.map(|id| (NodeId(id), BTreeMap::from([(DemotionReason::NoSpace, String::new())]))).collect();
         let cut_links = if self.rng.once_in(2) {
             let others = self.any_brokers().into_iter().filter(|other| *other != cut);
             others.map(|other| link(NodeId(cut), NodeId(other))).collect()
         } else {
             BTreeSet::new()
         };
-        Obstacles { brokers, cut_links }
+        DemotionReasons { brokers, cut_links }
     }
 
     /// Delivers one of the pending requests. It may be delivered again later.
@@ -432,8 +435,8 @@ impl Simulation {
             }
             94 if self.rng.once_in(2) => drop(self.cluster.carry_out(balance_leaders(&self.cluster.image, 2))),
             94 => {
-                let obstacles = self.any_obstacles();
-                self.cluster.image.set_obstacles(Arc::new(obstacles));
+                let demotion_reasons = self.any_demotion_reasons();
+                self.cluster.image.set_demotion_reasons(Arc::new(demotion_reasons));
                 self.cluster.carry_out(hand_over_leaders(&self.cluster.image, 2));
             }
             95 => {
@@ -465,9 +468,9 @@ impl Simulation {
 
     /// Checks that each leader has all committed records.
     fn check_leaders(&self) {
-        for (log, (mark, committed)) in &self.committed {
+        for (log, (unclean_epoch, committed)) in &self.committed {
             let state = self.cluster.state(*log);
-            let Some(leader) = state.leader.filter(|_| state.unclean_epoch == *mark) else { continue };
+            let Some(leader) = state.leader.filter(|_| state.unclean_epoch == *unclean_epoch) else { continue };
             let empty = Log::new();
             let records = self.nodes[&leader.0].logs.get(log).unwrap_or(&empty);
             assert!(

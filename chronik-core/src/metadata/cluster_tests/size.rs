@@ -25,7 +25,7 @@ fn create(image: &Image, number: u128) -> Image {
 
 fn delete(image: &Image, number: u128) -> Image {
     let named = TopicRef { name: Some(format!("shop.{number}")), id: TopicId::NONE };
-    after(image, keep_deleted_topics(image, delete_topics(image, &[named]), Timestamp(1)))
+    after(image, soft_delete_topics(image, delete_topics(image, &[named]), Timestamp(1)))
 }
 
 /// An image with this many topics, and as many deleted ones.
@@ -42,19 +42,19 @@ fn beside(count: u128) -> Image {
 fn changes_and_periodic_work_visit_no_other_topics() {
     let visits = |count| {
         let image = beside(count);
-        assert_eq!(image.kept_topics().count(), image.topics_count());
+        assert_eq!(image.soft_deleted_topics().count(), image.topics_count());
         VISITS.set(0);
         let image = create(&image, 0);
         let resource = AlterResource { kind: 2, name: "shop.0".into() };
         let configs = vec![("retention.ms".into(), AlterOp::Set(Some("1".into())))];
         let altered = alter_configs(&image, &[ResourceAlteration { resource, configs }], SuperUsers::Any);
-        let image = delete(&after(&image, keep_removed_records(&image, altered, Timestamp(1))), 0);
+        let image = delete(&after(&image, soft_delete_removed_records(&image, altered, Timestamp(1))), 0);
         let rate = config_record(&ConfigResource::AllBrokers, "chronik.move.rate", Some("1000000".into()));
         let image = after(&image, Decision::new(vec![rate], ()));
         assert_eq!(plan_moves(&image, &[]).records, []);
         assert_eq!(balance_leaders(&image, LEADER_MOVES_PER_ROUND).records, []);
         assert_eq!(erase_expired(&image, Timestamp(1)).records, []);
-        assert!(!image.has_moves() && !image.needs_rooms() && image.mirrors().next().is_none());
+        assert!(!image.has_moves() && !image.needs_cluster_space() && image.mirrors().next().is_none());
         VISITS.get()
     };
     assert_eq!(visits(5), visits(50));
@@ -65,7 +65,7 @@ fn images_share_the_entries_that_did_not_change() {
     let before = beside(50);
     let _later = delete(&create(&before, 0), 0);
     // A copy of a map would have references of its own.
-    assert!(before.topics().chain(before.kept_topics()).all(|topic| Arc::strong_count(topic) == 1));
+    assert!(before.topics().chain(before.soft_deleted_topics()).all(|topic| Arc::strong_count(topic) == 1));
     assert!(before.configs.values().all(|configs| Arc::strong_count(configs) == 1));
 }
 

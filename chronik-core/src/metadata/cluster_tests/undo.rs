@@ -29,7 +29,7 @@ impl Cluster {
 
     pub(super) fn delete(&mut self, name: &str, at: i64) {
         let deletion = delete_topics(&self.image, &[TopicRef { name: Some(name.into()), id: TopicId::NONE }]);
-        let reply = self.carry_out_and_compare(keep_deleted_topics(&self.image, deletion, Timestamp(at)));
+        let reply = self.carry_out_and_compare(soft_delete_topics(&self.image, deletion, Timestamp(at)));
         assert!(reply[0].is_ok() && self.image.topic(name).is_none());
     }
 
@@ -44,11 +44,14 @@ impl Cluster {
         let alteration =
             ResourceAlteration { resource, configs: vec![(name.into(), AlterOp::Set(Some(value.into())))] };
         let decision = alter_configs(&self.image, &[alteration], SuperUsers::Any);
-        assert_eq!(self.carry_out_and_compare(keep_removed_records(&self.image, decision, Timestamp(at)))[0].1, Ok(()));
+        assert_eq!(
+            self.carry_out_and_compare(soft_delete_removed_records(&self.image, decision, Timestamp(at)))[0].1,
+            Ok(())
+        );
     }
 
     pub(super) fn restorable(&self) -> BTreeSet<TopicId> {
-        self.image.restorable().map(|kept| kept.topic.id).collect()
+        self.image.restorable().map(|it| it.topic.id).collect()
     }
 
     pub(super) fn own_configs(&self, topic: &str) -> Vec<String> {
@@ -78,13 +81,13 @@ fn a_restored_topic_has_its_configuration_and_replicas_in_a_later_epoch() {
     cluster.delete("t0", 0);
     assert!(cluster.own_configs("t0").is_empty() && cluster.image.partitions_count() == 0);
     let restore = Command::Restore(log.topic, PLAIN);
-    assert_eq!(cluster.command("other", restore.clone()), Err(UndoError::NotKept("other".into())));
+    assert_eq!(cluster.command("other", restore.clone()), Err(UndoError::NotRestorable("other".into())));
     for _repeated in 0..2 {
         assert_eq!(cluster.command("t0", restore.clone()), Ok(()));
     }
     let after = cluster.state(log);
     assert_eq!((after.leader, &after.isr, after.unclean_epoch), (before.leader, &before.isr, None));
-    let restored = cluster.image.topic("t0").expect("restored").undo.marks_of(0).restored.expect("marked");
+    let restored = cluster.image.topic("t0").expect("restored").undo.state_of(0).restored.expect("marked");
     assert!(before.leader_epoch < restored && restored <= after.leader_epoch);
     assert_eq!(cluster.own_configs("t0"), ["min.insync.replicas=2"]);
 }
@@ -187,7 +190,7 @@ fn a_restore_does_not_count_on_logs_that_lack_their_disk() {
 #[test]
 fn the_oldest_topics_are_erased_beyond_the_limit() {
     let mut cluster = Cluster::of(&[1]);
-    let half: Vec<&[i32]> = vec![&[1]; KEPT_PARTITIONS_MAX / 2];
+    let half: Vec<&[i32]> = vec![&[1]; SOFT_DELETED_PARTITIONS_MAX / 2];
     let ids = [("a", &half[..1]), ("b", &half[..]), ("c", &half[..])].map(|(name, of)| cluster.topic(name, of, &[]));
     cluster.delete("a", 1);
     cluster.delete("b", 2);
@@ -205,9 +208,9 @@ fn a_lower_retention_is_undone_up_to_the_highest_former_limits() {
     cluster.alter_at("t", "cleanup.policy", "delete", 1);
     cluster.alter_at("t", "retention.ms", "1000", 2);
     cluster.alter_at("t", "retention.bytes", "5000", 3);
-    assert_eq!(cluster.image.restorable().map(|kept| kept.until().0).collect::<Vec<_>>(), [DAY + 2]);
+    assert_eq!(cluster.image.restorable().map(|it| it.until().0).collect::<Vec<_>>(), [DAY + 2]);
     let hidden = |below| Hidden { epoch: LeaderEpoch(0), below: Offset(below) };
-    let hidden_now = |cluster: &Cluster| cluster.image.topic("t").expect("it exists").undo.marks_of(0).hidden;
+    let hidden_now = |cluster: &Cluster| cluster.image.topic("t").expect("it exists").undo.state_of(0).hidden;
     for below in [40, 30] {
         assert_eq!(cluster.command("t", Command::Hide(id, vec![(0, hidden(below)), (7, hidden(1))])), Ok(()));
         assert_eq!(hidden_now(&cluster), Some(hidden(40)), "the start never decreases");
@@ -220,7 +223,7 @@ fn a_lower_retention_is_undone_up_to_the_highest_former_limits() {
     cluster.alter_at("t", "cleanup.policy", "delete", 4);
     assert_eq!(cluster.command("t", Command::Hide(id, vec![(0, hidden(60))])), Ok(()));
     assert_eq!(cluster.command("t", Command::EraseRecords(id)), Ok(()));
-    assert_eq!(cluster.command("t", Command::RestoreRecords(id)), Err(UndoError::NotKept("t".into())));
+    assert_eq!(cluster.command("t", Command::RestoreRecords(id)), Err(UndoError::NotRestorable("t".into())));
     assert_eq!(hidden_now(&cluster), Some(hidden(60)), "erased records stay hidden");
 
     cluster.alter_at("", "log.retention.ms", "1000", 5);
@@ -239,7 +242,7 @@ fn the_first_outcome_of_each_producer_is_stored_for_a_deleted_topic() {
     let store = |cluster: &mut Cluster, at, outcomes: &[(i64, bool)]| {
         let outcomes = outcomes.iter().map(|(producer, commits)| (ProducerId(*producer), *commits)).collect();
         assert_eq!(cluster.command("t", Command::StoreOutcomes(id, Timestamp(at), outcomes)), Ok(()));
-        let stored = &cluster.image.existing_or_kept(id).expect("it is kept").undo.outcomes;
+        let stored = &cluster.image.existing_or_soft_deleted(id).expect("it is kept").undo.outcomes;
         [1, 2, -1].map(|producer| stored.commits(ProducerId(producer)))
     };
     cluster.delete("t", 5);
@@ -271,7 +274,7 @@ fn a_second_deletion_keeps_the_outcomes_whose_markers_may_be_missing() {
         assert_eq!(cluster.command("t", Command::Restore(id, PLAIN)), Ok(()));
         cluster.image.topic("t").expect("restored").undo.clone()
     });
-    let [first, second] = restored.each_ref().map(|undo| undo.marks_of(0));
+    let [first, second] = restored.each_ref().map(|undo| undo.state_of(0));
     assert!(second.formerly_restored == first.restored && first.restored < second.restored);
     let outcomes = &restored[1].outcomes;
     assert_eq!(
@@ -294,10 +297,10 @@ fn the_stored_outcomes_and_retentions_of_level_3_are_read() {
     let records = [&undo.concat()[..], retention].map(|bytes| Record::from_bytes(bytes).expect("known"));
     let next = cluster.image.position().next;
     cluster.image.apply_entry(next, LeaderEpoch(1), &records, &mut Delta::default()).expect("consistent");
-    let undo = &cluster.image.kept_topic(id).expect("deleted").undo;
+    let undo = &cluster.image.soft_deleted_topic(id).expect("deleted").undo;
     assert_eq!([7, 8, 6].map(|id| undo.outcomes.commits(ProducerId(id))), [Some(true), Some(false), None]);
     assert_eq!(undo.outcomes.former().map(|it| it.commits(ProducerId(9))), Some(Some(false)));
-    assert_eq!(undo.marks_of(0).formerly_restored, Some(LeaderEpoch(2)));
+    assert_eq!(undo.state_of(0).formerly_restored, Some(LeaderEpoch(2)));
     let stored = cluster.image.stored_retention(NodeId(1)).expect("stored");
     let (retention, policy) = (stored.file.limits.retention, stored.file.limits.policy);
     assert_eq!(

@@ -70,16 +70,16 @@ pub fn alter_client_quotas(image: &Image, asked: &[QuotaAlteration]) -> Decision
 fn entity(parts: &[(String, Option<String>)]) -> Result<QuotaEntity, AlterQuotaError> {
     let mut entity = QuotaEntity::default();
     for (kind, name) in parts {
-        let place = match kind.as_str() {
+        let slot = match kind.as_str() {
             USER => &mut entity.user,
             CLIENT_ID => &mut entity.client_id,
             ADDRESS => &mut entity.address,
             _ => return Err(AlterQuotaError::UnknownType(kind.clone())),
         };
-        if place.is_some() {
+        if slot.is_some() {
             return Err(AlterQuotaError::RepeatedType(kind.clone()));
         }
-        *place = Some(match name {
+        *slot = Some(match name {
             Some(name) if name.is_empty() => return Err(AlterQuotaError::EmptyName(kind.clone())),
             Some(name) if kind == ADDRESS => match name.parse::<IpAddr>() {
                 Ok(address) => EntityName::Named(address_name(address)),

@@ -486,7 +486,7 @@ fn difference(
                 check(image.overrides(&ConfigResource::Topic(topic.name.to_string())))
                     .map_err(|why| InvalidConfig::Conflict(format!("for topic {}: {why}", topic.name)))?;
             }
-            for deleted in image.kept.values() {
+            for deleted in image.soft_deleted.values() {
                 let name = &deleted.topic.name;
                 check(&deleted.configs).map_err(|why| {
                     InvalidConfig::Conflict(format!(

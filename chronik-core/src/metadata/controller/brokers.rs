@@ -9,9 +9,9 @@ use super::moves::continue_drain;
 use super::partition_state::{Lead, Loss};
 use super::{Decision, liveness::Verdict};
 use crate::ids::{LogId, NodeId, Offset};
+use crate::metadata::demotion_reasons::DemotionReason;
 use crate::metadata::features::FEATURES;
 use crate::metadata::image::{Image, Partition};
-use crate::metadata::obstacles::Obstacle;
 use crate::metadata::records::{BrokerUnregisteredRecord, Record, RegisterBrokerRecord};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -102,7 +102,7 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
             all_missing.contains(&log) && (damaged || is_replaced || others_may_have_records(draft.image(), log, node));
         let loss = (whole || !same_directory || unsynced || damaged).then_some(Loss { node, whole });
         if loss.is_none() && all_missing.contains(&log) {
-            draft.note_lost_records(log);
+            draft.record_data_loss(log);
         }
         let Some(state) = draft.image().partition(log.topic, log.partition) else { continue };
         let target = after_start(log, state);
@@ -110,7 +110,7 @@ pub fn admit_broker(image: &Image, registration: &Registration) -> Result<Decisi
     }
     // The same for deleted topics that can be restored. Their missing logs always count as lost: nothing is offline meanwhile,
     // and the operator decides at the restore.
-    for topic in image.kept_topics() {
+    for topic in image.soft_deleted_topics() {
         for (partition, state) in (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&node)) {
             let log = LogId { topic: topic.id, partition };
             let whole = all_missing.contains(&log);
@@ -222,7 +222,7 @@ fn has_movable_leaders(image: &Image, node: NodeId) -> bool {
 /// concerned.
 fn should_lead(image: &Image, partition: &Partition, node: NodeId) -> bool {
     let available: Vec<NodeId> = partition.replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
-    image.is_active(node) && !image.is_drained(node) && image.obstacles().permit(node, &available)
+    image.is_active(node) && !image.is_drained(node) && image.demotion_reasons().permit(node, &available)
 }
 
 /// Returns the leadership of partitions to their preferred replicas if these are in sync and active, and their brokers
@@ -247,14 +247,14 @@ pub fn return_leaders(image: &Image, to: &BTreeSet<NodeId>, moves_max: usize) ->
 /// Moves the leadership of partitions away from brokers with a demotion reason, if other replicas can lead without one,
 /// for at most `moves_max` partitions. Replies with the number of changes.
 pub fn hand_over_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
-    if image.obstacles().is_empty() {
+    if image.demotion_reasons().is_empty() {
         return Decision::new(Vec::new(), 0);
     }
-    let is_hindered = |partition: &Partition| {
+    let needs_handover = |partition: &Partition| {
         partition.leader.is_some_and(|leader| !should_lead(image, partition, leader))
-            || partition.isr.iter().any(|node| image.obstacles().has(*node, Obstacle::impairs))
+            || partition.isr.iter().any(|node| image.demotion_reasons().has(*node, DemotionReason::impairs))
     };
-    move_leaders(image, image.partitions_where(is_hindered).into_iter().map(|log| (log, Lead::Keep)), moves_max)
+    move_leaders(image, image.partitions_where(needs_handover).into_iter().map(|log| (log, Lead::Keep)), moves_max)
 }
 
 fn move_leaders(

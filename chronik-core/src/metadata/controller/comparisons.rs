@@ -163,7 +163,7 @@ impl Comparisons {
                 compared.absent.extend(absent());
                 // No other log has confirmed the end of the elected one. An unclean election records its loss itself.
                 if ends.len() == 1 && state.elr.iter().any(|node| ends.contains_key(node)) {
-                    draft.note_lost_records(*log);
+                    draft.record_data_loss(*log);
                 }
             }
             true

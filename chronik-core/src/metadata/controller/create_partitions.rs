@@ -1,7 +1,7 @@
 //! CreatePartitions: adds partitions to a topic. Their number can never be reduced.
 
 use super::placement::{self, BadAssignment, BadReplication};
-use super::{Decision, no_room};
+use super::{Decision, partition_limit_message};
 use crate::ids::NodeId;
 use crate::metadata::image::Image;
 use crate::metadata::snapshot::partition_record;
@@ -93,7 +93,7 @@ pub(super) fn add_partitions(
         }
         let added = count - has;
         if added > partitions_left {
-            return Err(CreatePartitionsError::TooMany(no_room(image)));
+            return Err(CreatePartitionsError::TooMany(partition_limit_message(image)));
         }
         let factor = topic.replication_factor();
         let racks = &topic.config.leader_racks;

@@ -1,7 +1,7 @@
 //! CreateTopics and automatic topic creation: names, placement and configurations.
 
 use super::placement::{self, BadAssignment, BadReplication};
-use super::{Decision, moves, no_room};
+use super::{Decision, moves, partition_limit_message};
 use crate::ids::{NodeId, TopicId};
 use crate::metadata::engines::{BUILT_IN, STORAGE};
 use crate::metadata::guards::MIN_REPLICAS;
@@ -125,7 +125,7 @@ pub(super) fn create_any(
             }
             let id = std::iter::repeat_with(&mut new_id)
                 .find(|&id| {
-                    names::is_usable_topic_id(id) && image.existing_or_kept(id).is_none() && !made.contains(&id)
+                    names::is_usable_topic_id(id) && image.existing_or_soft_deleted(id).is_none() && !made.contains(&id)
                 })
                 .expect("the iterator never ends");
             let racks = LeaderRacks::of_new_topic(image, &topic.configs);
@@ -208,7 +208,7 @@ fn placement_of(
     let partitions =
         usize::try_from(partitions).ok().filter(|&count| count > 0).ok_or(CreateTopicError::BadPartitions)?;
     if partitions > partitions_left {
-        return Err(CreateTopicError::TooManyPartitions(no_room(image)));
+        return Err(CreateTopicError::TooManyPartitions(partition_limit_message(image)));
     }
     let factor = topic.replication_factor;
     let factor = if factor == -1 { image.initial_replication_factor() } else { factor };
@@ -223,7 +223,7 @@ fn assigned(image: &Image, topic: &NewTopic, partitions_left: usize) -> Result<V
         return Err(CreateTopicError::AssignmentAndNumber("replicationFactor"));
     }
     if topic.assignments.len() > partitions_left {
-        return Err(CreateTopicError::TooManyPartitions(no_room(image)));
+        return Err(CreateTopicError::TooManyPartitions(partition_limit_message(image)));
     }
     let mut by_partition = BTreeMap::new();
     for (partition, replicas) in &topic.assignments {

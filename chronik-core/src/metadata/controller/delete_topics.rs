@@ -1,4 +1,4 @@
-//! DeleteTopics: by name or by id (KIP-516). The deletion is final unless [`super::keep_deleted_topics`] changes the decision.
+//! DeleteTopics: by name or by id (KIP-516). The deletion is final unless [`super::soft_delete_topics`] changes the decision.
 
 use super::Decision;
 use crate::ids::TopicId;

@@ -84,14 +84,14 @@ impl Draft {
     pub fn update_from(&mut self, log: LogId, target: Partition, loss: Option<Loss>, lead: Lead<'_>) -> bool {
         let Some(next) = next_state(&self.image, log, target, loss, lead) else { return false };
         if self.image.partition(log.topic, log.partition).is_some_and(|was| was.unclean_epoch != next.unclean_epoch) {
-            self.note_lost_records(log);
+            self.record_data_loss(log);
         }
         self.push(partition_record(log.topic, log.partition, &next));
         true
     }
 
     /// The partition continues, although it may lack committed records.
-    pub fn note_lost_records(&mut self, log: LogId) {
+    pub fn record_data_loss(&mut self, log: LogId) {
         if self.image.schemas_log() == Some(log) {
             self.push(schema_ids::after_loss(&self.image));
         }

@@ -2,15 +2,14 @@
 
 use super::draft::Draft;
 use super::partition_state::Lead;
-use super::{Comparisons, LEADER_MOVES_PER_ROUND, give_up_logs, offer_spares, undo, unregister_broker};
+use super::{Comparisons, LEADER_MOVES_PER_ROUND, give_up_logs, offer_stale_copies, undo, unregister_broker};
 use crate::ids::{LogId, NodeId, TopicId};
 use crate::metadata::Image;
 use crate::metadata::log_comparison::{LogEnd, ReportedEnd};
 use crate::metadata::undo::{Command, Restore};
 use crate::time::{Monotonic, Timestamp};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ pub(crate) fn after_order(image: &Image, order: &Order, candidates: &Candidates)
         }
         Order::Restore { topic_id } => {
             let command = Command::Restore(TopicId(*topic_id), Restore { replaces: true, allows_loss: true });
-            let named = image.kept_topic(TopicId(*topic_id)).map(|topic| (topic.name.to_string(), command));
+            let named = image.soft_deleted_topic(TopicId(*topic_id)).map(|topic| (topic.name.to_string(), command));
             undo(image, named.as_slice(), Timestamp::default()).records
         }
         Order::Unregister { node } => unregister_broker(image, NodeId(*node)).map(|it| it.records).unwrap_or_default(),
@@ -72,7 +71,7 @@ fn give_up_disk(draft: &mut Draft, node: NodeId, candidates: &Candidates) {
         }
     }
     give_up_logs(draft.image(), node, &counted_on).records.into_iter().for_each(|record| draft.push(record));
-    offer_spares(draft.image(), node, &offered).records.into_iter().for_each(|record| draft.push(record));
+    offer_stale_copies(draft.image(), node, &offered).records.into_iter().for_each(|record| draft.push(record));
     promote(draft, &[node], candidates);
 }
 

@@ -16,12 +16,12 @@ use crate::metadata::image::{Image, Partition};
 /// Counts the offline logs of `node` as lost, in the partitions that are still in these epochs. The loss of a leader begins a
 /// new epoch, so a request that has relied on that leader is ignored.
 pub(crate) fn give_up_logs(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
-    count_as_lost(image, node, logs, Lead::WithoutSpare)
+    count_as_lost(image, node, logs, Lead::WithoutStaleCopy)
 }
 
 /// Like [`give_up_logs`], and the node takes part in the elections with its stale copies.
-pub(crate) fn offer_spares(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
-    count_as_lost(image, node, logs, Lead::WithSpare)
+pub(crate) fn offer_stale_copies(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)]) -> Decision<()> {
+    count_as_lost(image, node, logs, Lead::WithStaleCopy)
 }
 
 fn count_as_lost(image: &Image, node: NodeId, logs: &[(LogId, LeaderEpoch)], lead: Lead<'_>) -> Decision<()> {

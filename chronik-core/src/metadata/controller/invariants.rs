@@ -88,10 +88,10 @@ pub(super) fn assert_placed(image: &Image, chosen: &[&Broker]) {
     if !cfg!(debug_assertions) {
         return;
     }
-    for (place, broker) in chosen.iter().enumerate() {
+    for (index, broker) in chosen.iter().enumerate() {
         let node = broker.id;
-        debug_assert!(place > 0 || broker.is_active(), "node {node} is the first leader, but is not active");
+        debug_assert!(index > 0 || broker.is_active(), "node {node} is the first leader, but is not active");
         debug_assert!(!image.is_cordoned(node), "node {node} gets a replica, but is cordoned");
-        debug_assert!(chosen[..place].iter().all(|other| other.id != node), "node {node} gets two replicas");
+        debug_assert!(chosen[..index].iter().all(|other| other.id != node), "node {node} gets two replicas");
     }
 }

@@ -6,7 +6,7 @@
 //! counts again, so that an unreliable link does not move leaders back and forth.
 
 use crate::ids::NodeId;
-use crate::metadata::obstacles::link;
+use crate::metadata::demotion_reasons::link;
 use crate::time::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -26,8 +26,8 @@
 use super::links::Links;
 use crate::ids::{LogId, NodeId, Offset};
 use crate::metadata::access::Rights;
+use crate::metadata::demotion_reasons::{BrokerDemotionReasons, DemotionReasons};
 use crate::metadata::image::{Broker, Image};
-use crate::metadata::obstacles::{BrokerObstacles, Obstacles};
 use crate::time::{Monotonic, PauseDetector};
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +57,7 @@ pub struct Heartbeat {
     pub offline: Vec<LogId>,
     pub wants_shutdown: bool,
     /// Why other replicas should lead.
-    pub obstacles: BrokerObstacles,
+    pub demotion_reasons: BrokerDemotionReasons,
     /// Active brokers with which this one has no replication session.
     pub unreachable: BTreeSet<NodeId>,
 }
@@ -69,7 +69,7 @@ pub struct HeartbeatAnswer {
     /// The broker can stop: it leads no partition that another broker could lead, and no partition relies on it.
     pub may_stop: bool,
     /// The demotion reasons of all brokers.
-    pub obstacles: Arc<Obstacles>,
+    pub demotion_reasons: Arc<DemotionReasons>,
 }
 
 /// Why a heartbeat is ignored.
@@ -136,7 +136,7 @@ pub struct Liveness {
     rights: Rights,
     rights_at: Offset,
     pauses: PauseDetector,
-    obstacles: Arc<Obstacles>,
+    demotion_reasons: Arc<DemotionReasons>,
     links: Links,
 }
 
@@ -149,7 +149,7 @@ impl Liveness {
         session: Duration,
         image: &Image,
         silent: Option<(NodeId, Duration)>,
-        obstacles: Arc<Obstacles>,
+        demotion_reasons: Arc<DemotionReasons>,
     ) -> Self {
         let mut liveness = Liveness {
             session,
@@ -158,8 +158,8 @@ impl Liveness {
             // It is not known when they were changed.
             rights_at: image.position().next,
             pauses: PauseDetector::default(),
-            links: Links::new(&obstacles.cut_links),
-            obstacles,
+            links: Links::new(&demotion_reasons.cut_links),
+            demotion_reasons,
         };
         liveness.follow(now, image);
         if let Some((node, silence)) = silent
@@ -224,8 +224,8 @@ impl Liveness {
         heartbeat.offline.sort_unstable();
         heartbeat.offline.dedup();
         (session.last, session.is_superseded) = (Some(heartbeat), false);
-        self.update_obstacles(now, image);
-        Ok(HeartbeatAnswer { fenced, may_stop, obstacles: self.obstacles.clone() })
+        self.update_demotion_reasons(now, image);
+        Ok(HeartbeatAnswer { fenced, may_stop, demotion_reasons: self.demotion_reasons.clone() })
     }
 
     /// Whether the registration of a new process must wait, for at most a session. See the module documentation.
@@ -250,22 +250,22 @@ impl Liveness {
     }
 
     /// The demotion reasons of all brokers, as of the last heartbeat or [`Liveness::verdict`].
-    pub fn obstacles(&self) -> &Arc<Obstacles> {
-        &self.obstacles
+    pub fn demotion_reasons(&self) -> &Arc<DemotionReasons> {
+        &self.demotion_reasons
     }
 
-    fn update_obstacles(&mut self, now: Monotonic, image: &Image) {
+    fn update_demotion_reasons(&mut self, now: Monotonic, image: &Image) {
         let reported = self.sessions.iter().filter_map(|(node, session)| match &session.last {
-            Some(last) => Some((*node, last.obstacles.clone())),
-            None => Some((*node, self.obstacles.brokers.get(node)?.clone())),
+            Some(last) => Some((*node, last.demotion_reasons.clone())),
+            None => Some((*node, self.demotion_reasons.brokers.get(node)?.clone())),
         });
-        let brokers = reported.filter(|(_, obstacles)| !obstacles.is_empty()).collect();
+        let brokers = reported.filter(|(_, demotion_reasons)| !demotion_reasons.is_empty()).collect();
         let active = self.sessions.iter().filter(|(node, _)| image.is_active(**node));
         let reports = active.map(|(node, session)| (*node, session.last.as_ref().map(|last| &last.unreachable)));
         let cut_links = self.links.update(now, &reports.collect());
-        let current = Obstacles { brokers, cut_links };
-        if current != *self.obstacles {
-            self.obstacles = Arc::new(current);
+        let current = DemotionReasons { brokers, cut_links };
+        if current != *self.demotion_reasons {
+            self.demotion_reasons = Arc::new(current);
         }
     }
 
@@ -289,7 +289,7 @@ impl Liveness {
         self.excuse_missed_time(now);
         self.follow(now, image);
         if self.links.may_change() {
-            self.update_obstacles(now, image);
+            self.update_demotion_reasons(now, image);
         }
         let mut verdict = Verdict::default();
         let fences_any = self.deadline(image).is_some_and(|until| until <= now) || self.have_all_returned(image);

@@ -75,7 +75,7 @@ pub use delegation_tokens::{
 pub use delete_topics::{DeleteTopicError, DeletedTopic, TopicRef, delete_topics};
 pub use elect_leaders::{ElectLeaderError, ElectionKind, elect_all_leaders, elect_leaders};
 pub use first_user::{FirstUser, add_first_user};
-pub(crate) use given_up_logs::{give_up_logs, offer_spares};
+pub(crate) use given_up_logs::{give_up_logs, offer_stale_copies};
 pub use lacking_leaders::{can_replace_leader, replace_lacking_leaders};
 pub use leader_return::LeaderReturn;
 pub use liveness::{
@@ -85,7 +85,7 @@ pub use liveness::{
 pub use mirrors::{MirrorError, MirrorsReply, change_mirrors, create_mirrors, report_mirrors, store_source_epochs};
 pub use moves::{
     CoordinatorReplicas, MOVES_IN_MAX, MOVES_MAX, MOVES_OUT_MAX, NoRebalance, Planned, Reduced, Reduction, VoteMove,
-    cancel_drain, check_rebalance, hindrances, next_vote_move, plan_moves, reduce_replicas, remove_drained,
+    blockers, cancel_drain, check_rebalance, next_vote_move, plan_moves, reduce_replicas, remove_drained,
     remove_stopped,
 };
 pub use older_copy::skip_lost_numbers;
@@ -99,11 +99,11 @@ pub use scram_credentials::{
 pub use sessions::{
     OpenSessionError, SESSIONS_MAX, SESSIONS_PER_USER_MAX, end_sessions, open_session, remove_expired_sessions,
 };
-pub use shortened_logs::{ShortenedLog, note_shortened_logs};
+pub use shortened_logs::{ShortenedLog, record_shortened_logs};
 pub use topic_restore::{begin_restore, end_restore};
 pub use undo::{
-    KEPT_CONFIG_BYTES_MAX, KEPT_PARTITIONS_MAX, UndoError, erase_expired, keep_deleted_topics, keep_removed_records,
-    store_retention, undo,
+    SOFT_DELETED_CONFIG_BYTES_MAX, SOFT_DELETED_PARTITIONS_MAX, UndoError, erase_expired, soft_delete_removed_records,
+    soft_delete_topics, store_retention, undo,
 };
 pub use unfinalized::{Unfinalized, unfinalized};
 pub use update_features::{FeatureUpdate, UpdateFeaturesError, UpdateKind, update_features};
@@ -134,7 +134,7 @@ impl<R> Decision<R> {
 }
 
 /// The error message for too many partitions, for the limit that [`Image::partitions_left`] has applied.
-fn no_room(image: &Image) -> String {
+fn partition_limit_message(image: &Image) -> String {
     let max = image.partitions_max();
     if image.partitions_left() == PARTITIONS_PER_REQUEST_MAX {
         format!(

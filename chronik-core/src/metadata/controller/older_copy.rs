@@ -25,7 +25,7 @@ pub fn skip_lost_numbers(
     }
     let next = image.next_producer_id().saturating_add(PRODUCER_IDS_SKIPPED);
     let mut records = vec![Record::ProducerIds(ProducerIdsRecord { next })];
-    for topic in image.topics().chain(image.kept_topics()) {
+    for topic in image.topics().chain(image.soft_deleted_topics()) {
         for (partition, was) in (0..).zip(&topic.partitions) {
             let last = last_epochs.get(&LogId { topic: topic.id, partition });
             let latest = last.map_or(was.leader_epoch, |last| was.leader_epoch.max(*last));

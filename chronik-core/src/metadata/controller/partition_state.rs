@@ -13,7 +13,7 @@
 //!   When there are enough in-sync replicas again, no others are eligible. A replica that has lost records is removed
 //!   from both sets.
 //! - **Leader.** The leader stays if it can. Otherwise an in-sync replica is elected, or an eligible one, which is then
-//!   the only one in sync; neither loses records. Replicas on brokers without demotion reasons ([`Obstacles`]) are
+//!   the only one in sync; neither loses records. Replicas on brokers without demotion reasons ([`DemotionReasons`]) are
 //!   preferred: a leader with one hands over to such an in-sync replica, and stays if there is none. So does one that
 //!   is drained. A leader with a demotion reason other than a wrong clock also hands over to a replica that has only
 //!   that one. A leader that its followers cannot reach also hands over to a verified eligible replica, because none
@@ -37,9 +37,9 @@
 use super::election::{Elected, Election};
 use super::invariants::{assert_elected, assert_epochs, assert_sets};
 use crate::ids::{LeaderEpoch, LogId, NodeId};
+use crate::metadata::demotion_reasons::DemotionReasons;
 use crate::metadata::image::{Image, Partition};
 use crate::metadata::log_comparison::LogEnd;
-use crate::metadata::obstacles::Obstacles;
 use crate::metadata::replication_defaults::MinInSync;
 use std::collections::BTreeMap;
 
@@ -55,9 +55,9 @@ pub(super) enum Lead<'a> {
     /// Elect any available replica if there is no other.
     AnyReplica,
     /// The node of the [`Loss`] has a stale copy. It and all other logs are the candidates of an unclean election.
-    WithSpare,
+    WithStaleCopy,
     /// The node of the [`Loss`] has given its log up, and stays without one.
-    WithoutSpare,
+    WithoutStaleCopy,
     /// The node of the [`Loss`] has a new data directory, and its log on a further disk. That log is not eligible, and the node does
     /// not count as the last leader. The log takes part in an unclean election.
     WithFormerLog,
@@ -90,7 +90,7 @@ pub(super) fn next_state(
     loss: Option<Loss>,
     lead: Lead<'_>,
 ) -> Option<Partition> {
-    let topic = image.existing_or_kept(log.topic)?;
+    let topic = image.existing_or_soft_deleted(log.topic)?;
     let was = topic.partition(log.partition)?;
     let config = &topic.config;
     // No broker serves a deleted topic.
@@ -101,19 +101,19 @@ pub(super) fn next_state(
     let has_log = |node: &NodeId| is_complete(node) || loss.is_some_and(|loss| !loss.whole);
 
     let available: Vec<NodeId> = target.replicas.iter().copied().filter(active).collect();
-    let obstacles: &Obstacles = image.obstacles();
-    let fit = |node: &NodeId| active(node) && !image.is_drained(*node) && obstacles.permit(*node, &available);
+    let demotion_reasons: &DemotionReasons = image.demotion_reasons();
+    let fit = |node: &NodeId| active(node) && !image.is_drained(*node) && demotion_reasons.permit(*node, &available);
 
-    let is_hindered = |node: NodeId| obstacles.hinder(node);
-    let is_unhindered = |node: &NodeId| active(node) && !image.is_drained(*node) && !is_hindered(*node);
+    let is_demoted = |node: NodeId| demotion_reasons.prevent_leading(node);
+    let can_lead = |node: &NodeId| active(node) && !image.is_drained(*node) && !is_demoted(*node);
 
     let mut is = target;
     is.isr.retain(|node| is.replicas.contains(node) && serves(node) && is_complete(node));
     if is.isr.iter().any(active) {
         is.isr.retain(active);
     }
-    if !obstacles.brokers.is_empty()
-        && let Some(left) = obstacles.unimpaired(&is.isr, is.in_sync_min(config))
+    if !demotion_reasons.brokers.is_empty()
+        && let Some(left) = demotion_reasons.unimpaired(&is.isr, is.in_sync_min(config))
     {
         is.isr = left;
     }
@@ -142,20 +142,23 @@ pub(super) fn next_state(
     let preferred = match lead {
         Lead::Prefer => config.leader_racks.preferred(image, &is).next(),
         Lead::To(wanted) => is.staying().find(|node| *node == wanted),
-        Lead::Keep | Lead::AnyReplica | Lead::WithSpare | Lead::WithoutSpare | Lead::WithFormerLog | Lead::Best(_) => {
-            None
-        }
+        Lead::Keep
+        | Lead::AnyReplica
+        | Lead::WithStaleCopy
+        | Lead::WithoutStaleCopy
+        | Lead::WithFormerLog
+        | Lead::Best(_) => None,
     };
     let preferred = preferred.filter(|node| is.isr.contains(node) && fit(node));
     let stays = was.leader.filter(|leader| is.isr.contains(leader));
     let mut leader = preferred.or_else(|| stays.filter(fit)).or_else(|| first(&is.isr).filter(fit));
-    if leader.is_none() && stays.is_some_and(|leader| active(&leader) && obstacles.is_cut_off(leader, &available)) {
+    if leader.is_none()
+        && stays.is_some_and(|leader| active(&leader) && demotion_reasons.is_cut_off(leader, &available))
+    {
         // The replica with the most links may lack records. It gets them from an eligible one with more links than the leader.
-        let reached = |node: NodeId| obstacles.reached(node, &available);
+        let reached = |node: NodeId| demotion_reasons.reached(node, &available);
         let is_better = |node: &NodeId| {
-            is_unhindered(node)
-                && was.elr.contains(node)
-                && stays.is_some_and(|leader| reached(*node) > reached(leader))
+            can_lead(node) && was.elr.contains(node) && stays.is_some_and(|leader| reached(*node) > reached(leader))
         };
         leader = first(&verified).filter(fit).or_else(|| verified.iter().copied().find(is_better));
         if leader.is_some() {
@@ -163,8 +166,8 @@ pub(super) fn next_state(
             is.isr.extend(leader);
         }
     }
-    if leader.is_none() && stays.is_some_and(is_hindered) {
-        leader = is.isr.iter().copied().find(|node| is_unhindered(node) && !obstacles.is_cut_off(*node, &available));
+    if leader.is_none() && stays.is_some_and(is_demoted) {
+        leader = is.isr.iter().copied().find(|node| can_lead(node) && !demotion_reasons.is_cut_off(*node, &available));
     }
     let mut leader = leader
         .or_else(|| stays.filter(active))
@@ -177,19 +180,19 @@ pub(super) fn next_state(
     let is_older = |node: &NodeId| !is.adding.contains(node) && has_log(node);
     let mut fallbacks = was.last_known_elr.clone();
     fallbacks.retain(|node| is.replicas.contains(node) && has_log(node) && Some(*node) != replaced);
-    let with_spare = loss.filter(|_| lead == Lead::WithSpare).map(|loss| loss.node);
+    let with_stale_copy = loss.filter(|_| lead == Lead::WithStaleCopy).map(|loss| loss.node);
     let was_first = loss.is_some_and(|loss| was.elr.contains(&loss.node) || was.last_known_leader == Some(loss.node));
     // Otherwise replicas that were given up would make each other fallbacks again and again.
-    let needs_fallbacks = fallbacks.is_empty() && (was_first || lead != Lead::WithoutSpare);
-    if with_spare.is_some() || last_leader.is_none() && eligible.is_empty() && needs_fallbacks {
+    let needs_fallbacks = fallbacks.is_empty() && (was_first || lead != Lead::WithoutStaleCopy);
+    if with_stale_copy.is_some() || last_leader.is_none() && eligible.is_empty() && needs_fallbacks {
         let others = is.replicas.iter().copied().filter(is_older);
         fallbacks.extend(others.filter(|_| loss.is_some()));
-    } else if lead == Lead::WithoutSpare && was_first && last_leader.is_none() && eligible.is_empty() {
+    } else if lead == Lead::WithoutStaleCopy && was_first && last_leader.is_none() && eligible.is_empty() {
         // An offline replica that is no fallback counts as given up, although its disk may return.
         let is_offline = |node: &NodeId| image.broker(*node).is_some_and(|it| !it.fenced && !it.serves(log));
         fallbacks.extend(is.replicas.iter().copied().filter(|node| is_older(node) && is_offline(node)));
     }
-    fallbacks.extend(with_spare.or(replaced.filter(|node| was.depends_on(*node))));
+    fallbacks.extend(with_stale_copy.or(replaced.filter(|node| was.depends_on(*node))));
     let mut elected = Elected::default();
     if leader.is_none() {
         let older: Vec<NodeId> = is.replicas.iter().copied().filter(is_older).collect();

@@ -74,7 +74,7 @@ pub(super) fn place(
     replication_factor: i16,
 ) -> Result<Vec<Vec<NodeId>>, BadReplication> {
     let usable = Vec::from_iter(image.brokers().values().map(|it| &**it).filter(|it| !image.is_cordoned(it.id)));
-    let drawbacks = |broker: &Broker| (image.obstacles().lacks_disk(broker.id), image.is_drained(broker.id));
+    let drawbacks = |broker: &Broker| (image.demotion_reasons().lacks_disk(broker.id), image.is_drained(broker.id));
     let fewest = usable.iter().filter(|broker| broker.is_active()).map(|broker| drawbacks(broker)).min();
     let is_first_choice = |broker: &Broker| broker.is_active() && Some(drawbacks(broker)) == fewest;
     let (active, others): (Vec<&Broker>, Vec<&Broker>) =
@@ -128,11 +128,11 @@ fn racks_in_turn(brokers: Vec<&Broker>) -> Vec<&Broker> {
     let mut taken: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let mut in_turn: Vec<(usize, &Broker)> = Vec::new();
     for broker in brokers {
-        let place = taken.entry(broker.rack.as_deref()).or_default();
-        in_turn.push((*place, broker));
-        *place += 1;
+        let rank = taken.entry(broker.rack.as_deref()).or_default();
+        in_turn.push((*rank, broker));
+        *rank += 1;
     }
-    in_turn.sort_by_key(|(place, broker)| (*place, broker.rack.clone(), broker.id));
+    in_turn.sort_by_key(|(rank, broker)| (*rank, broker.rack.clone(), broker.id));
     in_turn.into_iter().map(|(_, broker)| broker).collect()
 }
 
@@ -141,8 +141,8 @@ pub(super) fn check_replicas(image: &Image, replicas: &[NodeId], had: Option<usi
     if replicas.is_empty() {
         return Err(BadAssignment::Empty);
     }
-    for (place, replica) in replicas.iter().enumerate() {
-        if replicas[..place].contains(replica) {
+    for (index, replica) in replicas.iter().enumerate() {
+        if replicas[..index].contains(replica) {
             return Err(BadAssignment::Repeated(*replica));
         }
         if image.broker(*replica).is_none() {
@@ -174,9 +174,9 @@ pub(super) fn all_fresh(
 ) -> Result<Vec<(i32, Partition)>, BadAssignment> {
     let fresh = |(number, replicas): (i32, Vec<NodeId>)| {
         let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
-        let fit = isr.iter().filter(|node| !image.is_drained(**node) && image.obstacles().permit(**node, &isr));
+        let fit = isr.iter().filter(|node| !image.is_drained(**node) && image.demotion_reasons().permit(**node, &isr));
         let best = fit.min_by_key(|node| !racks.contains(image, **node));
-        let with_disk = isr.iter().min_by_key(|node| image.obstacles().lacks_disk(**node));
+        let with_disk = isr.iter().min_by_key(|node| image.demotion_reasons().lacks_disk(**node));
         let leader = Some(*best.or(with_disk).ok_or(BadAssignment::NoneActive(number))?);
         Ok((number, Partition { leader, isr, replicas, ..Partition::default() }))
     };

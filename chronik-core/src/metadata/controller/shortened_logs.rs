@@ -26,7 +26,7 @@ pub struct ShortenedLog {
 
 /// Removes `node` from the eligible replicas of these partitions. One that it leads begins an unclean epoch instead:
 /// it has the only copy. The request of a former process is ignored.
-pub fn note_shortened_logs(image: &Image, node: NodeId, broker_epoch: Offset, logs: &[ShortenedLog]) -> Decision<()> {
+pub fn record_shortened_logs(image: &Image, node: NodeId, broker_epoch: Offset, logs: &[ShortenedLog]) -> Decision<()> {
     let mut draft = Draft::new(image);
     let Some(broker) = image.broker(node).filter(|broker| broker.epoch == broker_epoch) else {
         return draft.decide(());

@@ -382,7 +382,7 @@ fn defaults_that_a_deleted_topic_does_not_support_are_refused() {
     cluster.alter(4, "", &[("chronik.durability", set("replicated"))]).expect("altered");
     cluster.create(configured("t", &[("chronik.storage", "memory")])).expect("created");
     let deletion = delete_topics(&cluster.image, &[TopicRef { name: Some("t".into()), id: TopicId::NONE }]);
-    cluster.carry_out(keep_deleted_topics(&cluster.image, deletion, crate::time::Timestamp(1)));
+    cluster.carry_out(soft_delete_topics(&cluster.image, deletion, crate::time::Timestamp(1)));
     let why = cluster.alter(4, "", &[("chronik.durability", set("fsync"))]).expect_err("refused").to_string();
     assert!(why.starts_with("for the deleted topic t: chronik.durability=fsync cannot be kept"), "{why}");
 }

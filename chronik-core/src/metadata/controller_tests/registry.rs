@@ -13,7 +13,7 @@ fn create_registry(cluster: &mut Cluster) -> Result<(), String> {
 
 fn delete(cluster: &mut Cluster) -> Result<DeletedTopic, DeleteTopicError> {
     let decision = delete_topics(&cluster.image, &[TopicRef { name: Some(TOPIC.into()), id: TopicId::NONE }]);
-    cluster.carry_out(keep_deleted_topics(&cluster.image, decision, Timestamp(1))).0.remove(0)
+    cluster.carry_out(soft_delete_topics(&cluster.image, decision, Timestamp(1))).0.remove(0)
 }
 
 #[test]

@@ -2,9 +2,7 @@
 
 use super::*;
 use crate::ids::LogId;
-use crate::metadata::remote::Head;
-use crate::metadata::remote::Stamp;
-use crate::metadata::remote::{Commit, commit_all, purged};
+use crate::metadata::remote::{Commit, Head, Stamp, commit_all, purged};
 use std::sync::Arc;
 
 const ENABLE: &str = "remote.storage.enable=true";

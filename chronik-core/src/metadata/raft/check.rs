@@ -130,7 +130,7 @@ fn check_leader(view: &View, message: &Message) -> Result<(), Dropped> {
 fn check_append(view: &View, message: &Message) -> Result<(), Dropped> {
     // Only the position before the first entry has no term. Otherwise a position without a term would seem to match
     // beyond the end of the log, where Raft also has no term.
-    let place = (message.index == 0) == (message.log_term == 0) && message.log_term <= message.term;
+    let has_valid_predecessor = (message.index == 0) == (message.log_term == 0) && message.log_term <= message.term;
     let mut before = (message.index, message.log_term);
     let in_order = message.entries.iter().all(|entry| {
         let follows = entry.index == before.0 + 1 && entry.term >= before.1.max(1) && entry.term <= message.term;
@@ -140,7 +140,7 @@ fn check_append(view: &View, message: &Message) -> Result<(), Dropped> {
         let plain = entry.context.is_empty() && entry.get_entry_type() != EntryType::EntryConfChange;
         follows && plain && cost_bytes(entry) <= view.entry_bytes_max
     });
-    match (place && in_order, view.is_full && !message.entries.is_empty()) {
+    match (has_valid_predecessor && in_order, view.is_full && !message.entries.is_empty()) {
         (false, _) => Err(Dropped::Malformed),
         (true, true) => Err(Dropped::DiskBehind),
         (true, false) => Ok(()),

@@ -16,7 +16,7 @@ const SNAPSHOT_UNIT_BYTES: usize = 8 << 20;
 
 /// The position of an entry: its index and the term in which it was written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Mark {
+pub struct EntryId {
     pub index: u64,
     pub term: u64,
 }
@@ -35,7 +35,7 @@ pub enum Content {
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    pub at: Mark,
+    pub at: EntryId,
     pub content: Content,
 }
 
@@ -60,7 +60,7 @@ impl Entry {
             EntryType::EntryNormal => Content::Data(entry.data.clone()),
             EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => Content::Membership(entry.data.clone()),
         };
-        Entry { at: Mark { index: entry.index, term: entry.term }, content }
+        Entry { at: EntryId { index: entry.index, term: entry.term }, content }
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) fn cost_bytes(entry: &eraftpb::Entry) -> usize {
 /// The log in memory, with the interface that Raft reads.
 pub(super) struct Entries {
     /// The last removed entry; index zero if there is none.
-    cut: Mark,
+    cut: EntryId,
     entries: VecDeque<eraftpb::Entry>,
     bytes: usize,
     snapshot: Option<Snapshot>,
@@ -87,7 +87,7 @@ impl Entries {
     pub(super) fn new(
         hard_state: eraftpb::HardState,
         snapshot: Option<Snapshot>,
-        cut: Mark,
+        cut: EntryId,
         entries: impl IntoIterator<Item = eraftpb::Entry>,
     ) -> Self {
         let configuration = snapshot.as_ref().map(|snapshot| snapshot.configuration.clone()).unwrap_or_default();
@@ -97,7 +97,7 @@ impl Entries {
         Self { cut, entries, bytes, snapshot, initial, wanted: Cell::new(false) }
     }
 
-    pub(super) fn cut(&self) -> Mark {
+    pub(super) fn cut(&self) -> EntryId {
         self.cut
     }
 
@@ -132,7 +132,7 @@ impl Entries {
     pub(super) fn term_at(&self, index: u64) -> Option<u64> {
         match index.checked_sub(self.cut.index)? {
             0 => Some(self.cut.term),
-            place => self.entries.get(place as usize - 1).map(|entry| entry.term),
+            distance => self.entries.get(distance as usize - 1).map(|entry| entry.term),
         }
     }
 
@@ -158,14 +158,14 @@ impl Entries {
     }
 
     /// Stores this node's own snapshot and removes the entries up to `cut`.
-    pub(super) fn compact(&mut self, snapshot: Snapshot, cut: Mark) {
+    pub(super) fn compact(&mut self, snapshot: Snapshot, cut: EntryId) {
         if snapshot.at.index <= self.snapshot_index() {
             return;
         }
         while self.cut.index < cut.index.min(snapshot.at.index) {
             let Some(first) = self.entries.pop_front() else { break };
             self.bytes -= cost_bytes(&first);
-            self.cut = Mark { index: first.index, term: first.term };
+            self.cut = EntryId { index: first.index, term: first.term };
         }
         self.snapshot = Some(snapshot);
     }

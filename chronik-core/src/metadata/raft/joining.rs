@@ -49,7 +49,7 @@ pub enum Answers {
     /// The node with its former directory.
     Former,
     /// The node that wants to join, so it runs in the same place.
-    Newcomer,
+    Joiner,
     /// No node, or a different one.
     Nobody,
 }
@@ -104,17 +104,17 @@ pub enum JoinNext {
 /// Decides the request of a node to join.
 pub fn join(asked: &Joining, known: &JoinContext<'_>) -> JoinNext {
     let Membership { configuration, members } = known.membership;
-    let newcomer = &asked.member;
-    if configuration.contains(newcomer.id()) {
+    let joiner = &asked.member;
+    if configuration.contains(joiner.id()) {
         return JoinNext::Member;
     }
-    let node = newcomer.node();
+    let node = joiner.node();
     let former: Vec<&Member> =
         members.iter().filter(|member| member.node() == node && configuration.contains(member.id())).collect();
     // Former directories without a vote are removed immediately. One with a vote is replaced as a voter when the new
     // one has caught up.
     let remove = former.iter().map(|member| member.id()).filter(|id| !configuration.is_voter(*id)).collect();
-    let change = Change { learners: vec![newcomer.clone()], remove, ..Change::default() };
+    let change = Change { learners: vec![joiner.clone()], remove, ..Change::default() };
     let at_work = former.iter().find(|member| configuration.is_voter(member.id())).or(former.last());
     let Some(at_work) = at_work else { return JoinNext::Change(change) };
     let progress = known.progress.iter().find(|progress| progress.id == at_work.id());
@@ -125,7 +125,7 @@ pub fn join(asked: &Joining, known: &JoinContext<'_>) -> JoinNext {
         Some(Answers::Nobody) if progress.is_some_and(|progress| progress.is_active) => {
             return JoinNext::Refuse(JoinError::Running { node, address });
         }
-        Some(Answers::Newcomer | Answers::Nobody) => {}
+        Some(Answers::Joiner | Answers::Nobody) => {}
     }
     if asked.replaces {
         return JoinNext::Change(change);
@@ -253,7 +253,7 @@ mod tests {
         // Also if the old process has only just ended.
         for silent in [&[][..], &[2]] {
             let progress = progress(&now, silent, 999);
-            assert_eq!(join(&asks(2, 9, false), &circumstances(&now, &progress, Answers::Newcomer)), learns(2, 9));
+            assert_eq!(join(&asks(2, 9, false), &circumstances(&now, &progress, Answers::Joiner)), learns(2, 9));
         }
         let all = progress(&now, &[], 0);
         assert_eq!(join(&asks(4, 4, false), &circumstances(&now, &all, Answers::Nobody)), learns(4, 4), "a new node");
@@ -281,7 +281,7 @@ mod tests {
     fn only_an_operator_can_give_up_the_only_copy_of_a_partition() {
         let now = group(&[1, 2, 3], &[]);
         let silent = progress(&now, &[2], 10);
-        for answers in [Answers::Newcomer, Answers::Nobody] {
+        for answers in [Answers::Joiner, Answers::Nobody] {
             let known = JoinContext { only_copies: 3, ..circumstances(&now, &silent, answers) };
             let refused = JoinNext::Refuse(JoinError::OnlyCopy { node: NodeId(2), partitions: 3 });
             assert_eq!(join(&asks(2, 9, false), &known), refused);
@@ -294,7 +294,7 @@ mod tests {
         let now = group(&[1, 2, 3], &[(4, 4)]);
         let silent = progress(&now, &[4], 10);
         let replaced = Change { learners: vec![member(4, 9)], remove: vec![member(4, 4).id()], ..Change::default() };
-        let known = circumstances(&now, &silent, Answers::Newcomer);
+        let known = circumstances(&now, &silent, Answers::Joiner);
         assert_eq!(join(&asks(4, 9, false), &known), JoinNext::Change(replaced));
         // A state that earlier releases could create.
         let twice = group(&[1, 2, 3], &[(4, 4), (4, 9)]);

@@ -31,13 +31,13 @@
 mod bootstrap;
 mod check;
 mod configuration;
+mod directories;
 mod entries;
 mod first_voters;
 mod joining;
 mod members;
 mod node;
 mod outgoing;
-mod places;
 mod requests;
 mod snapshot;
 pub mod store;
@@ -54,12 +54,12 @@ pub use bootstrap::{
 };
 pub use check::{Dropped, INDEX_MAX, TERM_MAX};
 pub use configuration::{BadChange, CHANGES_MAX, Change, Configuration};
-pub use entries::{Content, Entry, Mark};
+pub use directories::{MemberDirectories, Told};
+pub use entries::{Content, Entry, EntryId};
 pub use first_voters::first_voters;
 pub use joining::{Answers, JoinContext, JoinError, JoinNext, Joining, join, superfluous};
 pub use members::{ADDRESS_BYTES_MAX, MEMBERS_MAX, Member, Members, RaftId};
 pub use node::{MetadataRaft, OpenError, Progress};
-pub use places::{Places, Told};
 pub use snapshot::{FIRST_TERM, Snapshot};
 pub use store::Recovered;
 pub use voters::{CAUGHT_UP_ENTRIES, VoterChange, VoterChangeError, VoterDelay, VoterNext, VoterStep};
@@ -193,7 +193,7 @@ pub enum Effect {
     /// The entry was appended at this position and is not committed yet.
     Proposed {
         number: u64,
-        at: Mark,
+        at: EntryId,
     },
     Refused {
         number: u64,
@@ -244,13 +244,13 @@ pub enum SnapshotChange {
     /// A snapshot of the leader, which replaces the whole log.
     Received(Snapshot),
     /// This node's own snapshot. Entries up to `cut` are removed.
-    Taken { snapshot: Snapshot, cut: Mark },
+    Taken { snapshot: Snapshot, cut: EntryId },
 }
 
 /// A committed entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    pub at: Mark,
+    pub at: EntryId,
     pub kind: Kind,
 }
 

@@ -2,10 +2,10 @@
 
 use super::check::{self, Dropped, INDEX_MAX, TERM_MAX, View};
 use super::configuration::Configuration;
-use super::entries::{Entries, Entry, Mark};
+use super::directories::MemberDirectories;
+use super::entries::{Entries, Entry, EntryId};
 use super::members::{Member, Members, RaftId};
 use super::outgoing::Outgoing;
-use super::places::Places;
 use super::requests::Read;
 use super::snapshot::Snapshot;
 use super::store::Recovered;
@@ -188,8 +188,8 @@ impl MetadataRaft {
     }
 
     /// The data directories of the members in the current configuration.
-    pub fn places(&self) -> Places {
-        Places::new(self.memberships.keys().next_back().copied().unwrap_or(0), &self.membership)
+    pub fn member_directories(&self) -> MemberDirectories {
+        MemberDirectories::new(self.memberships.keys().next_back().copied().unwrap_or(0), &self.membership)
     }
 
     /// All known nodes.
@@ -379,7 +379,7 @@ impl MetadataRaft {
             Ok(()) => drop(self.raft.step(message)),
             Err(why) => self.count(why),
         }
-        self.note_heard(now, sender);
+        self.record_heard(now, sender);
         if lacks_leader {
             self.without_leader.insert(sender);
             self.replace_stalled_leader();
@@ -410,7 +410,7 @@ impl MetadataRaft {
         }
     }
 
-    fn note_heard(&mut self, now: Monotonic, sender: RaftId) {
+    fn record_heard(&mut self, now: Monotonic, sender: RaftId) {
         let matched = self.raft.raft.prs().get(sender.get()).map(|progress| progress.matched);
         let has_all = self.is_leader() && matched.is_some_and(|matched| matched >= self.committed());
         let before = self.heard.get(&sender).and_then(|heard| heard.caught_up_at);
@@ -483,14 +483,14 @@ impl MetadataRaft {
         let membership = self.memberships.range(..=index).next_back().map(|(_, membership)| membership.clone());
         let (true, Some(term), Some(membership)) = (is_news, store.term_at(index), membership) else { return };
         let snapshot = Snapshot {
-            at: Mark { index, term },
+            at: EntryId { index, term },
             configuration: membership.configuration,
             members: membership.members,
             image,
         };
         let cut = index.saturating_sub(self.settings.keep_entries as u64).max(store.cut().index);
         let Some(term) = store.term_at(cut) else { return };
-        self.persist_snapshot(snapshot, Mark { index: cut, term });
+        self.persist_snapshot(snapshot, EntryId { index: cut, term });
     }
 
     pub(super) fn leader(&self) -> Option<NodeId> {
@@ -508,7 +508,7 @@ pub(super) fn membership_of(snapshot: &Snapshot) -> Membership {
 fn check_recovered(
     hard_state: &super::HardState,
     snapshot: Option<&Snapshot>,
-    cut: Mark,
+    cut: EntryId,
     entries: &[Entry],
 ) -> Result<u64, OpenError> {
     let damaged = |what| Err(OpenError::Damaged(what));
@@ -529,16 +529,18 @@ fn check_recovered(
         return damaged("it holds entries of a term that this node does not know of");
     }
     let at = match snapshot {
-        None if cut != Mark::default() || !entries.is_empty() => return damaged("the snapshot before it is missing"),
+        None if cut != EntryId::default() || !entries.is_empty() => {
+            return damaged("the snapshot before it is missing");
+        }
         None if hard_state.commit > 0 => return damaged("the snapshot before it is missing"),
         None => return Ok(0),
         Some(snapshot) if !snapshot.is_sound() => return damaged("its snapshot makes no sense"),
         Some(snapshot) => snapshot.at,
     };
-    let place = at.index.checked_sub(cut.index);
-    let term = match place {
+    let distance = at.index.checked_sub(cut.index);
+    let term = match distance {
         Some(0) => Some(cut.term),
-        Some(place) => entries.get(place as usize - 1).map(|entry| entry.at.term),
+        Some(distance) => entries.get(distance as usize - 1).map(|entry| entry.at.term),
         None => None,
     };
     if term != Some(at.term) {

@@ -201,7 +201,7 @@ fn heartbeat_responses_wait_for_the_term_but_not_for_entries() {
 fn a_leader_counts_itself_when_its_entry_is_durable() {
     let mut test = TestNode::leader(3);
     let effects = test.input(Input::Propose { number: 7, data: Bytes::from_static(b"data") });
-    let at = Mark { index: 3, term: 2 };
+    let at = EntryId { index: 3, term: 2 };
     assert!(effects.contains(&Effect::Proposed { number: 7, at }), "{effects:?}");
     assert!(sent(&effects).contains(&MessageType::MsgAppend), "the entry is sent before it is durable");
     let [persist] = &persists(&effects)[..] else { panic!("expected one persist effect") };
@@ -374,7 +374,7 @@ fn a_removed_leader_steps_down() {
 #[test]
 fn a_node_does_not_campaign_before_a_snapshot_is_applied() {
     let mut test = TestNode::new(3);
-    let snapshot = Snapshot { at: Mark { index: 9, term: 2 }, ..Snapshot::genesis(&group(3)) };
+    let snapshot = Snapshot { at: EntryId { index: 9, term: 2 }, ..Snapshot::genesis(&group(3)) };
     let effects = test.receive(2, |message| {
         message.set_msg_type(MessageType::MsgSnapshot);
         message.set_snapshot(snapshot.to_raft());
@@ -536,7 +536,7 @@ fn a_node_does_not_start_with_a_damaged_log() {
     let open = |change: fn(&mut Recovered)| {
         let mut recovered = Recovered::genesis(&group(3));
         recovered.hard_state.term = 3;
-        let at = |index, term| Entry { at: Mark { index, term }, content: Content::Empty };
+        let at = |index, term| Entry { at: EntryId { index, term }, content: Content::Empty };
         recovered.entries = vec![at(2, 2), at(3, 3)];
         change(&mut recovered);
         let now = Monotonic::default();
@@ -622,8 +622,8 @@ fn random_message(rng: &mut Rng) -> Message {
     message.context = if rng.once_in(5) { Bytes::from_static(b"CampaignTransfer") } else { Bytes::new() };
     if message.get_msg_type() == MessageType::MsgAppend || rng.once_in(20) {
         let plausible = rng.below(4) > 0;
-        for place in 0..rng.below(4) {
-            let index = if plausible { message.index.wrapping_add(1 + place) } else { number(rng) };
+        for distance in 0..rng.below(4) {
+            let index = if plausible { message.index.wrapping_add(1 + distance) } else { number(rng) };
             let term = if plausible { message.log_term.max(message.term) } else { number(rng) };
             let mut entry = entry(index, term, b"data");
             match rng.below(6) {

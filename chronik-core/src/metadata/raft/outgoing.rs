@@ -8,7 +8,7 @@
 
 use super::check::Dropped;
 use super::configuration::Configuration;
-use super::entries::{Content, Entry, Mark, cost_bytes};
+use super::entries::{Content, Entry, EntryId, cost_bytes};
 use super::members::RaftId;
 use super::node::{MetadataRaft, membership_of};
 use super::requests::read_change;
@@ -36,7 +36,7 @@ struct Waiting {
 enum AfterPersist {
     Nothing,
     Install(Box<Snapshot>),
-    Compact { snapshot: Box<Snapshot>, cut: Mark },
+    Compact { snapshot: Box<Snapshot>, cut: EntryId },
 }
 
 /// The effects for the driver, and what it has reported.
@@ -230,7 +230,7 @@ impl MetadataRaft {
     }
 
     /// Persists this node's own snapshot, which replaces the beginning of the log.
-    pub(super) fn persist_snapshot(&mut self, snapshot: Snapshot, cut: Mark) {
+    pub(super) fn persist_snapshot(&mut self, snapshot: Snapshot, cut: EntryId) {
         let then = AfterPersist::Compact { snapshot: Box::new(snapshot.clone()), cut };
         // Prevents another request while this snapshot is being written.
         self.out.snapshot_asked = true;

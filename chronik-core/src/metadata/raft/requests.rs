@@ -1,7 +1,7 @@
 //! Requests of the node's own driver: proposals, configuration changes, reads, and transfers of the leadership.
 
 use super::configuration::{self, Change};
-use super::entries::Mark;
+use super::entries::EntryId;
 use super::members::RaftId;
 use super::node::MetadataRaft;
 use super::{BadChange, Effect, Membership, RaftError};
@@ -38,13 +38,13 @@ impl MetadataRaft {
     }
 
     /// Only called on the leader. `None` if Raft accepts no proposals now.
-    fn step_proposal(&mut self, entry: eraftpb::Entry) -> Option<Mark> {
+    fn step_proposal(&mut self, entry: eraftpb::Entry) -> Option<EntryId> {
         let mut message = eraftpb::Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.from = self.own.id().get();
         message.mut_entries().push(entry);
         self.raft.step(message).ok()?;
-        Some(Mark { index: self.last_index(), term: self.raft.raft.term })
+        Some(EntryId { index: self.last_index(), term: self.raft.raft.term })
     }
 
     pub(super) fn change(&mut self, number: u64, change: &Change) {
@@ -54,7 +54,7 @@ impl MetadataRaft {
         }
     }
 
-    fn try_change(&mut self, change: &Change) -> Result<Mark, RaftError> {
+    fn try_change(&mut self, change: &Change) -> Result<EntryId, RaftError> {
         if !self.is_leader() {
             return Err(RaftError::NotLeader { leader: self.leader() });
         }
@@ -75,7 +75,7 @@ impl MetadataRaft {
     }
 
     /// Raft replaces a refused configuration change by an empty entry without reporting it.
-    fn propose_membership(&mut self, data: Bytes) -> Result<Mark, RaftError> {
+    fn propose_membership(&mut self, data: Bytes) -> Result<EntryId, RaftError> {
         let mut entry = eraftpb::Entry::default();
         entry.set_entry_type(EntryType::EntryConfChangeV2);
         entry.data = data;

@@ -394,10 +394,10 @@ impl Simulation {
         if self.wire.is_empty() {
             return;
         }
-        let place = self.rng.below(self.wire.len().min(12) as u64) as usize;
+        let index = self.rng.below(self.wire.len().min(12) as u64) as usize;
         let (from, to, message) = match self.rng.below(20) {
-            0 => self.wire[place].clone(),
-            _ => self.wire.remove(place),
+            0 => self.wire[index].clone(),
+            _ => self.wire.remove(index),
         };
         let lost = self.rng.once_in(25) || !self.is_linked(from, to);
         if !lost {

@@ -5,7 +5,7 @@
 //! a node with a blank disk knows the addresses of the others.
 
 use super::configuration::Configuration;
-use super::entries::Mark;
+use super::entries::EntryId;
 use super::members::Members;
 use bytes::Bytes;
 use prost::Message;
@@ -17,7 +17,7 @@ pub const FIRST_TERM: u64 = 1;
 /// The state after the entry at [`Snapshot::at`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    pub at: Mark,
+    pub at: EntryId,
     pub configuration: Configuration,
     /// Contains at least the members of the configuration.
     pub members: Members,
@@ -40,7 +40,7 @@ impl Snapshot {
     /// a snapshot with this configuration.
     pub fn genesis(voters: &Members) -> Snapshot {
         Snapshot {
-            at: Mark { index: 1, term: FIRST_TERM },
+            at: EntryId { index: 1, term: FIRST_TERM },
             configuration: Configuration::of_voters(voters.iter().map(|member| member.id())),
             members: voters.clone(),
             image: Bytes::new(),
@@ -69,7 +69,7 @@ impl Snapshot {
         let metadata = snapshot.get_metadata();
         let manifest = Manifest::decode(snapshot.data.clone()).ok()?;
         let snapshot = Snapshot {
-            at: Mark { index: metadata.index, term: metadata.term },
+            at: EntryId { index: metadata.index, term: metadata.term },
             configuration: Configuration::from_raft(metadata.get_conf_state())?,
             members: Members::from_bytes(&manifest.members)?,
             image: manifest.image,

@@ -18,7 +18,7 @@
 //! driver carries out the steps.
 
 use super::configuration::{self, Configuration};
-use super::entries::{Content, Entry, Mark};
+use super::entries::{Content, Entry, EntryId};
 use super::members::{Member, Members, RaftId};
 use super::snapshot::Snapshot;
 use super::{HardState, Persist, SnapshotChange};
@@ -129,7 +129,7 @@ pub struct Recovered {
     pub hard_state: HardState,
     pub snapshot: Option<Snapshot>,
     /// The entry before the first one.
-    pub cut: Mark,
+    pub cut: EntryId,
     pub entries: Vec<Entry>,
 }
 
@@ -163,12 +163,12 @@ impl Recovered {
     /// `index`. The log continues after that index, so that broker epochs continue to increase.
     pub fn grown_persist(own: Member, index: u64, image: Bytes) -> Persist {
         let genesis = Snapshot::genesis(&[own].into_iter().collect());
-        let at = Mark { index: index.max(genesis.at.index), ..genesis.at };
+        let at = EntryId { index: index.max(genesis.at.index), ..genesis.at };
         Recovered::beginning_with(Snapshot { at, image, ..genesis }).first_persist()
     }
 
     /// Replaces this state with that of a cluster whose only voter is `own`. `at` is beyond this state's indexes and terms.
-    pub fn alone_persist(&self, own: Member, at: Mark, image: Bytes) -> Persist {
+    pub fn alone_persist(&self, own: Member, at: EntryId, image: Bytes) -> Persist {
         let mut alone =
             Recovered::beginning_with(Snapshot { at, image, ..Snapshot::genesis(&[own].into_iter().collect()) });
         // The hard state is written first, and must also be valid without the snapshot.
@@ -217,22 +217,22 @@ pub fn plan(persist: &Persist, snapshots_end: Offset, now: Timestamp) -> Vec<Ste
     match &persist.snapshot {
         None => {}
         Some(SnapshotChange::Received(snapshot)) => {
-            let begins = place(snapshot.at.index + 1);
+            let begins = offset_of(snapshot.at.index + 1);
             let from = put_snapshot(&mut steps, snapshot, snapshot.at, true, snapshots_end, now);
             steps.extend([Step::Reset(Log::Entries, begins), Step::CutPrefix(Log::Snapshots, from)]);
         }
         Some(SnapshotChange::Taken { snapshot, cut }) => {
             let from = put_snapshot(&mut steps, snapshot, *cut, false, snapshots_end, now);
-            let begins = place(cut.index + 1);
+            let begins = offset_of(cut.index + 1);
             steps.extend([Step::CutPrefix(Log::Entries, begins), Step::CutPrefix(Log::Snapshots, from)]);
         }
     }
     if let Some(from) = persist.truncate_from {
-        steps.push(Step::CutSuffix(Log::Entries, place(from)));
+        steps.push(Step::CutSuffix(Log::Entries, offset_of(from)));
     }
     steps.extend(persist.entries.iter().map(|entry| Step::Append(Log::Entries, entry_run(entry, now))));
     if let Some(last) = persist.entries.last() {
-        steps.push(Step::Sync(Log::Entries, place(last.at.index + 1)));
+        steps.push(Step::Sync(Log::Entries, offset_of(last.at.index + 1)));
     }
     steps
 }
@@ -244,20 +244,20 @@ pub fn step_before_retry(persist: &Persist, durable_end: Offset, entries: &LogSt
     let stays = match (&persist.snapshot, persist.truncate_from) {
         // All entries are removed.
         (Some(SnapshotChange::Received(_)), _) => Offset::ZERO,
-        (_, Some(from)) => durable_end.min(place(from)),
+        (_, Some(from)) => durable_end.min(offset_of(from)),
         (_, None) => durable_end,
     };
     if entries.end < stays {
         return damage(entries.end, format!("it was durable up to {stays}"));
     }
     // Some of the new entries may already be stored.
-    let first = persist.entries.first().map(|entry| place(entry.at.index));
+    let first = persist.entries.first().map(|entry| offset_of(entry.at.index));
     let is_there = |first: &Offset| entries.start <= *first && *first < entries.end;
     Ok(first.filter(is_there).map(|first| Step::CutSuffix(Log::Entries, first)))
 }
 
 /// Indexes are limited to values far below the maximum offset (`INDEX_MAX`).
-fn place(index: u64) -> Offset {
+fn offset_of(index: u64) -> Offset {
     Offset(i64::try_from(index).unwrap_or(i64::MAX))
 }
 
@@ -270,7 +270,7 @@ fn epoch(term: u64) -> LeaderEpoch {
 fn put_snapshot(
     steps: &mut Vec<Step>,
     snapshot: &Snapshot,
-    cut: Mark,
+    cut: EntryId,
     received: bool,
     from: Offset,
     now: Timestamp,
@@ -307,7 +307,7 @@ fn entry_run(entry: &Entry, now: Timestamp) -> Run {
         Content::Data(bytes) => (None, Some(&bytes[..])),
         Content::Membership(bytes) => (Some(MEMBERSHIP_KEY), Some(&bytes[..])),
     };
-    run(RecordOut { key, value, ..RecordOut::default() }, place(entry.at.index), epoch(entry.at.term), now)
+    run(RecordOut { key, value, ..RecordOut::default() }, offset_of(entry.at.index), epoch(entry.at.term), now)
 }
 
 fn run(record: RecordOut<'_>, base: Offset, epoch: LeaderEpoch, now: Timestamp) -> Run {
@@ -357,7 +357,7 @@ pub fn survey(
         return damage(entries.start, "its snapshot's configuration cannot be read");
     };
     let mut finish = Vec::new();
-    let first = place(record.cut_index.saturating_add(1));
+    let first = offset_of(record.cut_index.saturating_add(1));
     let mut held = first..entries.end;
     if record.received && entries.start != first {
         finish.push(Step::Reset(Log::Entries, first));
@@ -393,7 +393,7 @@ impl Survey {
         }
         let mut held = Vec::new();
         read(entries, self.entries, |batch, record| {
-            let at = Mark {
+            let at = EntryId {
                 index: batch.header.base_offset.0.unsigned_abs(),
                 term: u64::try_from(batch.header.leader_epoch.0).unwrap_or(0),
             };
@@ -406,11 +406,11 @@ impl Survey {
             held.push(Entry { at, content });
             true
         })?;
-        let at = Mark { index: record.index, term: record.term };
+        let at = EntryId { index: record.index, term: record.term };
         Ok(Recovered {
             hard_state: self.hard_state,
             snapshot: Some(Snapshot { at, configuration, members, image: pieces.into() }),
-            cut: Mark { index: record.cut_index, term: record.cut_term },
+            cut: EntryId { index: record.cut_index, term: record.cut_term },
             entries: held,
         })
     }

@@ -61,11 +61,11 @@ impl Request {
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
             }
             Request::ShortenedLogs { broker_epoch, logs } => {
-                let records = controller::note_shortened_logs(image, from, *broker_epoch, logs).records;
+                let records = controller::record_shortened_logs(image, from, *broker_epoch, logs).records;
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
             }
-            Request::OfferSpares(logs) => {
-                let records = controller::offer_spares(image, from, logs).records;
+            Request::OfferStaleCopies(logs) => {
+                let records = controller::offer_stale_copies(image, from, logs).records;
                 Some(Ok(Decision::new(records, Outcome::Answer(Answer::Decided))))
             }
             Request::Heartbeat(_) | Request::Forward { .. } | Request::Voter(_) | Request::LogEnds { .. } => None,

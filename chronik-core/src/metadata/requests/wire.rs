@@ -9,9 +9,9 @@ pub(super) use answers::AnswerEnvelope;
 use super::{FORWARD_BYTES_MAX, ForwardedClient, NotARequest, REQUEST_BYTES_MAX, Request};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, TopicId};
 use crate::metadata::controller::{AlterPartitions, Heartbeat, Lost, Registration, ShortenedLog, WantedInSync};
+use crate::metadata::demotion_reasons::{BrokerDemotionReasons, DemotionReason};
 use crate::metadata::image::Listener;
 use crate::metadata::log_comparison::{LogEnd, ReportedEnd, WatermarkRecord};
-use crate::metadata::obstacles::{BrokerObstacles, Obstacle};
 use crate::metadata::raft::VoterChange;
 use crate::metadata::records::{FeatureRangeRecord, ListenerRecord, LogRecord, RemoteRecord};
 use crate::metadata::snapshot::{feature_records, listener_records, log_record};
@@ -48,7 +48,7 @@ enum Ask {
     #[prost(message, tag = "10")]
     RemoteBatch(RemoteBatchAsk),
     #[prost(message, tag = "11")]
-    OfferSpares(LeadersAsk),
+    OfferStaleCopies(LeadersAsk),
     #[prost(message, tag = "14")]
     ShortenedLogs(ShortenedLogsAsk),
     #[prost(message, tag = "15")]
@@ -195,23 +195,23 @@ struct HeartbeatAsk {
     wants_shutdown: bool,
     /// This and the next field are only for nodes whose revision of the protocol includes them.
     #[prost(message, repeated, tag = "5")]
-    obstacles: Vec<ObstacleField>,
+    demotion_reasons: Vec<DemotionReasonField>,
     #[prost(sint32, repeated, tag = "6")]
     unreachable: Vec<i32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ObstacleField {
-    #[prost(enumeration = "ObstacleCode", tag = "1")]
+struct DemotionReasonField {
+    #[prost(enumeration = "DemotionReasonCode", tag = "1")]
     code: i32,
     #[prost(string, tag = "2")]
     description: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
-enum ObstacleCode {
+enum DemotionReasonCode {
     None = 0,
-    NoRoom = 1,
+    NoSpace = 1,
     Certificate = 2,
     Clock = 3,
     SlowStorage = 4,
@@ -308,45 +308,45 @@ pub(super) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, NotAReques
     }
 }
 
-fn obstacle_fields(obstacles: &BrokerObstacles) -> Vec<ObstacleField> {
-    let field = |(obstacle, description): (&Obstacle, &String)| {
-        let code = match obstacle {
-            Obstacle::NoRoom => ObstacleCode::NoRoom,
-            Obstacle::Certificate => ObstacleCode::Certificate,
-            Obstacle::Clock => ObstacleCode::Clock,
-            Obstacle::SlowStorage => ObstacleCode::SlowStorage,
-            Obstacle::LargePackets => ObstacleCode::LargePackets,
-            Obstacle::ClientPort => ObstacleCode::ClientPort,
-            Obstacle::ReadErrors => ObstacleCode::ReadErrors,
-            Obstacle::NoDisk => ObstacleCode::NoDisk,
-            Obstacle::Kerberos => ObstacleCode::Kerberos,
+fn demotion_reason_fields(demotion_reasons: &BrokerDemotionReasons) -> Vec<DemotionReasonField> {
+    let field = |(reason, description): (&DemotionReason, &String)| {
+        let code = match reason {
+            DemotionReason::NoSpace => DemotionReasonCode::NoSpace,
+            DemotionReason::Certificate => DemotionReasonCode::Certificate,
+            DemotionReason::Clock => DemotionReasonCode::Clock,
+            DemotionReason::SlowStorage => DemotionReasonCode::SlowStorage,
+            DemotionReason::LargePackets => DemotionReasonCode::LargePackets,
+            DemotionReason::ClientPort => DemotionReasonCode::ClientPort,
+            DemotionReason::ReadErrors => DemotionReasonCode::ReadErrors,
+            DemotionReason::NoDisk => DemotionReasonCode::NoDisk,
+            DemotionReason::Kerberos => DemotionReasonCode::Kerberos,
         };
-        ObstacleField { code: code.into(), description: description.clone() }
+        DemotionReasonField { code: code.into(), description: description.clone() }
     };
-    obstacles.iter().map(field).collect()
+    demotion_reasons.iter().map(field).collect()
 }
 
-fn obstacles_from(fields: Vec<ObstacleField>) -> Result<BrokerObstacles, NotARequest> {
-    let mut obstacles = BrokerObstacles::new();
+fn demotion_reasons_from(fields: Vec<DemotionReasonField>) -> Result<BrokerDemotionReasons, NotARequest> {
+    let mut demotion_reasons = BrokerDemotionReasons::new();
     for field in fields {
-        let obstacle = match field.code() {
-            ObstacleCode::NoRoom => Obstacle::NoRoom,
-            ObstacleCode::Certificate => Obstacle::Certificate,
-            ObstacleCode::Clock => Obstacle::Clock,
-            ObstacleCode::SlowStorage => Obstacle::SlowStorage,
-            ObstacleCode::LargePackets => Obstacle::LargePackets,
-            ObstacleCode::ClientPort => Obstacle::ClientPort,
-            ObstacleCode::ReadErrors => Obstacle::ReadErrors,
-            ObstacleCode::NoDisk => Obstacle::NoDisk,
-            ObstacleCode::Kerberos => Obstacle::Kerberos,
-            ObstacleCode::None => return Err(NotARequest::BadField("a demotion reason")),
+        let reason = match field.code() {
+            DemotionReasonCode::NoSpace => DemotionReason::NoSpace,
+            DemotionReasonCode::Certificate => DemotionReason::Certificate,
+            DemotionReasonCode::Clock => DemotionReason::Clock,
+            DemotionReasonCode::SlowStorage => DemotionReason::SlowStorage,
+            DemotionReasonCode::LargePackets => DemotionReason::LargePackets,
+            DemotionReasonCode::ClientPort => DemotionReason::ClientPort,
+            DemotionReasonCode::ReadErrors => DemotionReason::ReadErrors,
+            DemotionReasonCode::NoDisk => DemotionReason::NoDisk,
+            DemotionReasonCode::Kerberos => DemotionReason::Kerberos,
+            DemotionReasonCode::None => return Err(NotARequest::BadField("a demotion reason")),
         };
-        if obstacles.last_key_value().is_some_and(|(last, _)| *last >= obstacle) {
+        if demotion_reasons.last_key_value().is_some_and(|(last, _)| *last >= reason) {
             return Err(NotARequest::BadField("the order of demotion reasons"));
         }
-        obstacles.insert(obstacle, field.description);
+        demotion_reasons.insert(reason, field.description);
     }
-    Ok(obstacles)
+    Ok(demotion_reasons)
 }
 
 /// A set that is encoded in ascending order.
@@ -382,7 +382,7 @@ impl From<&Request> for RequestEnvelope {
                 applied: heartbeat.applied.0,
                 offline: heartbeat.offline.iter().map(log_record).collect(),
                 wants_shutdown: heartbeat.wants_shutdown,
-                obstacles: obstacle_fields(&heartbeat.obstacles),
+                demotion_reasons: demotion_reason_fields(&heartbeat.demotion_reasons),
                 unreachable: heartbeat.unreachable.iter().map(|node| node.0).collect(),
             }),
             Request::AlterPartitions(asked) => Ask::AlterPartitions(AlterPartitionsAsk {
@@ -392,7 +392,7 @@ impl From<&Request> for RequestEnvelope {
             }),
             Request::LeadersLack(lacking) => Ask::LeadersLack(LeadersAsk::of(lacking)),
             Request::GiveUpLogs(logs) => Ask::GiveUpLogs(LeadersAsk::of(logs)),
-            Request::OfferSpares(logs) => Ask::OfferSpares(LeadersAsk::of(logs)),
+            Request::OfferStaleCopies(logs) => Ask::OfferStaleCopies(LeadersAsk::of(logs)),
             Request::LogEnds { broker_epoch, ends } => {
                 let one = |it: &ReportedEnd| LogEndAsk {
                     log: Some(log_record(&it.log)),
@@ -433,7 +433,7 @@ impl TryFrom<RequestEnvelope> for Request {
                 applied: Offset(asked.applied),
                 offline: asked.offline.iter().map(log_id).collect::<Result<_, _>>()?,
                 wants_shutdown: asked.wants_shutdown,
-                obstacles: obstacles_from(asked.obstacles)?,
+                demotion_reasons: demotion_reasons_from(asked.demotion_reasons)?,
                 unreachable: ordered(asked.unreachable.into_iter().map(NodeId), "the unreachable nodes")?,
             }),
             Ask::AlterPartitions(asked) => Request::AlterPartitions(AlterPartitions {
@@ -447,7 +447,7 @@ impl TryFrom<RequestEnvelope> for Request {
             },
             Ask::LeadersLack(asked) => Request::LeadersLack(asked.epochs()?),
             Ask::GiveUpLogs(asked) => Request::GiveUpLogs(asked.epochs()?),
-            Ask::OfferSpares(asked) => Request::OfferSpares(asked.epochs()?),
+            Ask::OfferStaleCopies(asked) => Request::OfferStaleCopies(asked.epochs()?),
             Ask::LogEnds(asked) => {
                 let one = |it: &LogEndAsk| {
                     let end = LogEnd { last_epoch: it.last_epoch.map(LeaderEpoch), offset: Offset(it.end_offset) };

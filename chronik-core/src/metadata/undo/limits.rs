@@ -166,8 +166,8 @@ impl Image {
 
     /// The limits of an existing or deleted topic on a node with these defaults.
     pub(in crate::metadata) fn limits_of(&self, topic: &Topic, defaults: Limits) -> Limits {
-        let own = match self.kept.get(topic.id) {
-            Some(kept) => &*kept.configs,
+        let own = match self.soft_deleted.get(topic.id) {
+            Some(soft_deleted) => &*soft_deleted.configs,
             None => self.overrides(&ConfigResource::Topic(topic.name.to_string())),
         };
         defaults.with(|def| own.get(def.name).map(String::as_str))

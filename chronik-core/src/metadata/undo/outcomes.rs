@@ -23,7 +23,7 @@ impl Undo {
     pub(in crate::metadata) fn deleted_at(&self, image: &Image, now: Timestamp) -> Self {
         let mut undo = Self { deleted: Some(now), ..self.clone() };
         if image.feature_level(RELEASE) >= RELEASE_0_6 {
-            undo.marks.values_mut().for_each(|marks| marks.formerly_restored = marks.restored);
+            undo.state.values_mut().for_each(|state| state.formerly_restored = state.restored);
             let former = Some(Outcomes { former: None, ..Outcomes::clone(&self.outcomes) });
             let former = former.filter(|former| *former != Outcomes::default()).map(Box::new);
             undo.outcomes = Arc::new(Outcomes { commits: BTreeMap::new(), are_complete: true, former });
@@ -36,8 +36,9 @@ impl Image {
     /// The deleted topics that may have records of a transaction, and lack its outcome. Coordinators know topics only by their names.
     pub fn awaiting_outcome(&self, producer: ProducerId, started: Timestamp, partitions: &Partitions) -> Vec<&Topic> {
         let are_names_in_use = || partitions.topics().all(|(name, _)| self.topic(name).is_some());
-        let since = (self.kept.count() > 0 && are_names_in_use()).then(|| started.0.saturating_sub(BEGINS_WITHIN_MS));
-        let topics = self.kept.oldest_first().rev().map(|kept| &*kept.topic);
+        let since =
+            (self.soft_deleted.count() > 0 && are_names_in_use()).then(|| started.0.saturating_sub(BEGINS_WITHIN_MS));
+        let topics = self.soft_deleted.oldest_first().rev().map(|soft_deleted| &*soft_deleted.topic);
         let recent = topics.take_while(|topic| topic.undo.deleted >= since.map(Timestamp));
         let awaiting =
             |topic: &&Topic| partitions.has_topic(&topic.name) && topic.undo.outcomes.commits(producer).is_none();

@@ -303,7 +303,7 @@ impl PartitionCopy {
             (self.end, self.is_last_copied) = (last.header.next_offset(), true);
             self.phase = Phase::Fetching(self.end);
         }
-        self.note_progress(high_watermark, asked.at);
+        self.record_progress(high_watermark, asked.at);
         // Brokers before Fetch version 5 do not name their start.
         let start = (if skips { start.max(from) } else { start }).min(self.end);
         if batches.is_empty() && (skips || start <= self.start) {
@@ -328,7 +328,7 @@ impl PartitionCopy {
         is_new.then(|| SourceEpoch { epoch: *self.last_epoch.insert(epoch), first: self.end })
     }
 
-    fn note_progress(&mut self, high_watermark: Offset, asked_at: Timestamp) {
+    fn record_progress(&mut self, high_watermark: Offset, asked_at: Timestamp) {
         let goals = [self.goal.take(), Some((high_watermark, asked_at))];
         for (offset, at) in goals.into_iter().flatten() {
             if offset <= self.end {

@@ -86,7 +86,7 @@ impl World {
     fn append(&mut self, mut batch: Batch) -> Offset {
         let offset = self.source_end();
         (batch.header.base_offset, batch.header.leader_epoch) = (offset, LeaderEpoch(3));
-        self.producers.note(&batch.header, EndMarker::of(&batch), Timestamp(0), offset);
+        self.producers.record(&batch.header, EndMarker::of(&batch), Timestamp(0), offset);
         self.source.push(batch);
         offset
     }

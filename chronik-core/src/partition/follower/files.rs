@@ -83,8 +83,8 @@ impl Follower {
                 return self.wait(now);
             }
             // The leader sends only files of committed records.
-            receiving.producers.note(header, *marker, now.wall, receiving.file.end);
-            receiving.epochs.note(header.leader_epoch, receiving.end);
+            receiving.producers.record(header, *marker, now.wall, receiving.file.end);
+            receiving.epochs.record(header.leader_epoch, receiving.end);
             receiving.end = header.next_offset();
         }
         if receiving.written_bytes < receiving.file.bytes {

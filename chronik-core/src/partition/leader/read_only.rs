@@ -13,8 +13,7 @@
 use super::{Acks, Admitted, Leader, Refused, Stamped};
 use crate::batch::Header;
 use crate::ids::ProducerId;
-use crate::partition::mirrored::CopiedBatch;
-use crate::partition::mirrored::State;
+use crate::partition::mirrored::{CopiedBatch, State};
 use crate::partition::producers::Verdict;
 
 impl<K> Leader<K> {

@@ -14,7 +14,7 @@ fn after(batches: &[(i16, i32, usize, i64)]) -> Producers {
     let mut producers = Producers::default();
     for (epoch, sequence, count, base) in batches {
         let header = header(*epoch, *sequence, *count, *base);
-        producers.note(&header, None, Timestamp(1), header.next_offset());
+        producers.record(&header, None, Timestamp(1), header.next_offset());
     }
     producers
 }
@@ -55,7 +55,7 @@ fn sequences_that_were_not_appended_here_are_not_retries() {
     assert_eq!(renewed.check_sequence(&header(1, 5, 1, 0)), Err(Refused::OutOfOrder { sent: 5, last: 1 }));
     // Sequence numbers that wrap around.
     let mut wrapped = after(&[(0, i32::MAX - 1, 1, 0), (0, i32::MAX, 1, 1)]);
-    (0..6).for_each(|at| wrapped.note(&header(0, at, 1, 2 + i64::from(at)), None, Timestamp(1), Offset(9)));
+    (0..6).for_each(|at| wrapped.record(&header(0, at, 1, 2 + i64::from(at)), None, Timestamp(1), Offset(9)));
     let before = Offset(3);
     assert_eq!(wrapped.check_sequence(&header(0, i32::MAX - 1, 1, 0)), Ok(Verdict::Forgotten { before }));
     assert_eq!(wrapped.check_sequence(&header(0, i32::MAX, 2, 0)), Ok(Verdict::Forgotten { before }));
@@ -86,7 +86,7 @@ fn producers_expire_by_time_and_by_count() {
     for id in 0..10 {
         let mut batch = header(0, 0, 1, 0);
         batch.producer_id = ProducerId(id);
-        producers.note(&batch, None, Timestamp(id), Offset(1));
+        producers.record(&batch, None, Timestamp(id), Offset(1));
     }
     producers.expire(Timestamp(4), 3);
     assert_eq!(producers.iter().map(|(id, _)| id.0).collect::<Vec<_>>(), [7, 8, 9]);
@@ -97,7 +97,7 @@ fn producers_expire_by_time_and_by_count() {
 fn uncommitted(batches: &[(i16, i32)], high_watermark: i64) -> Producers {
     let mut producers = Producers::default();
     for (at, (epoch, sequence)) in (0..).zip(batches) {
-        producers.note(&header(*epoch, *sequence, 1, at), None, Timestamp(1), Offset(high_watermark));
+        producers.record(&header(*epoch, *sequence, 1, at), None, Timestamp(1), Offset(high_watermark));
     }
     producers
 }
@@ -169,15 +169,22 @@ fn transactional(epoch: i16, sequence: i32, base: i64) -> Header {
 }
 
 /// Adds a marker of producer 7, which is committed immediately if `committed` is after it.
-fn mark(producers: &mut Producers, epoch: i16, at: i64, commits: bool, committed: i64) {
-    mark_by(producers, 3, epoch, at, commits, committed);
+fn write_marker(producers: &mut Producers, epoch: i16, at: i64, commits: bool, committed: i64) {
+    write_marker_by(producers, 3, epoch, at, commits, committed);
 }
 
-fn mark_by(producers: &mut Producers, coordinator_epoch: i32, epoch: i16, at: i64, commits: bool, committed: i64) {
+fn write_marker_by(
+    producers: &mut Producers,
+    coordinator_epoch: i32,
+    epoch: i16,
+    at: i64,
+    commits: bool,
+    committed: i64,
+) {
     let marker = EndMarker { commits, coordinator_epoch };
     let batch = marker.to_batch(ProducerId(7), epoch, Timestamp(1));
     let header = Header { base_offset: Offset(at), ..batch.header };
-    producers.note(&header, Some(marker), Timestamp(1), Offset(committed));
+    producers.record(&header, Some(marker), Timestamp(1), Offset(committed));
 }
 
 fn request(epoch: i16, coordinator_epoch: i32, transaction_version: i8) -> MarkerRequest {
@@ -194,11 +201,11 @@ fn a_transaction_lasts_from_its_first_batch_to_its_marker() {
     let mut producers = Producers::default();
     assert_eq!(producers.check_transaction(&transactional(0, 0, 0), false), Err(Refused::NotInTransaction));
     assert_eq!(producers.check_transaction(&transactional(0, 0, 0), true), Ok(()));
-    producers.note(&transactional(0, 0, 0), None, Timestamp(1), Offset(0));
+    producers.record(&transactional(0, 0, 0), None, Timestamp(1), Offset(0));
     assert_eq!(producers.check_transaction(&transactional(0, 1, 0), false), Ok(()));
     assert_eq!(producers.check_transaction(&header(0, 1, 1, 0), false), Err(Refused::OutsideTransaction));
     assert_eq!(stable(&producers, 1), 0);
-    mark(&mut producers, 0, 1, false, 1);
+    write_marker(&mut producers, 0, 1, false, 1);
     assert_eq!(producers.check_transaction(&transactional(0, 1, 0), false), Err(Refused::NotInTransaction));
     assert_eq!(producers.check_sequence(&transactional(0, 1, 0)), Ok(Verdict::New), "the sequence continues");
     assert_eq!((stable(&producers, 1), stable(&producers, 2)), (0, 2), "the marker must be committed");
@@ -209,15 +216,15 @@ fn a_transaction_lasts_from_its_first_batch_to_its_marker() {
 #[test]
 fn a_marker_of_a_later_epoch_fences_the_earlier_one() {
     let mut producers = Producers::default();
-    producers.note(&transactional(4, 0, 0), None, Timestamp(1), Offset(0));
-    mark(&mut producers, 5, 1, true, 2);
+    producers.record(&transactional(4, 0, 0), None, Timestamp(1), Offset(0));
+    write_marker(&mut producers, 5, 1, true, 2);
     let stale = Err(Refused::StaleEpoch { sent: 4, current: 5 });
     assert_eq!(producers.check_sequence(&transactional(4, 1, 0)), stale, "a late batch of the previous transaction");
     assert_eq!(producers.check_sequence(&transactional(5, 1, 0)), Err(Refused::OutOfOrder { sent: 1, last: -1 }));
     assert_eq!(producers.check_sequence(&transactional(5, 0, 0)), Ok(Verdict::New));
     // A partition without records of the transaction learns the epoch as well.
     let mut other = Producers::default();
-    mark(&mut other, 5, 0, true, 1);
+    write_marker(&mut other, 5, 0, true, 1);
     assert_eq!(other.check_sequence(&transactional(4, 0, 0)), stale);
     assert_eq!(stable(&other, 1), 1);
 }
@@ -226,14 +233,14 @@ fn a_marker_of_a_later_epoch_fences_the_earlier_one() {
 fn repeated_and_late_markers_end_no_other_transaction() {
     let mut producers = Producers::default();
     assert_eq!(producers.check_marker(&request(5, 3, 2)), Ok(()));
-    producers.note(&transactional(4, 0, 0), None, Timestamp(1), Offset(0));
+    producers.record(&transactional(4, 0, 0), None, Timestamp(1), Offset(0));
     assert_eq!(producers.check_marker(&request(5, 3, 2)), Ok(()));
     assert_eq!(producers.check_marker(&request(4, 3, 2)), Err(Refused::StaleEpoch { sent: 4, current: 4 }));
     assert_eq!(producers.check_marker(&request(4, 3, 1)), Ok(()), "V1 does not change the epoch");
-    mark(&mut producers, 5, 1, true, 2);
+    write_marker(&mut producers, 5, 1, true, 2);
     assert_eq!(producers.check_marker(&request(5, 3, 2)), Ok(()), "repeated");
     assert_eq!(producers.check_marker(&request(5, 2, 2)), Err(Refused::CoordinatorFenced { sent: 2, current: 3 }));
-    producers.note(&transactional(5, 0, 2), None, Timestamp(1), Offset(2));
+    producers.record(&transactional(5, 0, 2), None, Timestamp(1), Offset(2));
     assert_eq!(producers.check_marker(&request(5, 3, 2)), Err(Refused::StaleEpoch { sent: 5, current: 5 }));
 }
 
@@ -241,11 +248,11 @@ fn repeated_and_late_markers_end_no_other_transaction() {
 fn a_new_coordinator_fences_the_markers_of_the_former_one() {
     // With V1 all transactions have the same epoch, so a late marker looks like that of the next transaction.
     let mut producers = Producers::default();
-    producers.note(&transactional(4, 0, 0), None, Timestamp(1), Offset(0));
-    mark_by(&mut producers, 3, 4, 1, false, 2);
+    producers.record(&transactional(4, 0, 0), None, Timestamp(1), Offset(0));
+    write_marker_by(&mut producers, 3, 4, 1, false, 2);
     assert_eq!(producers.check_marker(&request(4, 5, 1)), Ok(()), "repeated by the new coordinator");
-    mark_by(&mut producers, 5, 4, 2, false, 3);
-    producers.note(&transactional(4, 1, 3), None, Timestamp(1), Offset(3));
+    write_marker_by(&mut producers, 5, 4, 2, false, 3);
+    producers.record(&transactional(4, 1, 3), None, Timestamp(1), Offset(3));
     let late = producers.check_marker(&request(4, 3, 1));
     assert_eq!(late, Err(Refused::CoordinatorFenced { sent: 3, current: 5 }));
     assert_eq!(producers.check_marker(&request(4, 5, 1)), Ok(()));
@@ -254,8 +261,8 @@ fn a_new_coordinator_fences_the_markers_of_the_former_one() {
 #[test]
 fn markers_of_empty_transactions_do_not_replace_the_last_sequence() {
     let mut producers = Producers::default();
-    producers.note(&transactional(4, 0, 0), None, Timestamp(1), Offset(0));
-    (1..100).for_each(|at| mark(&mut producers, 4, at, false, 0));
+    producers.record(&transactional(4, 0, 0), None, Timestamp(1), Offset(0));
+    (1..100).for_each(|at| write_marker(&mut producers, 4, at, false, 0));
     assert_eq!(producers.check_sequence(&transactional(4, 1, 100)), Ok(Verdict::New));
     assert_eq!(producers.check_sequence(&transactional(4, 2, 100)), Err(Refused::OutOfOrder { sent: 2, last: 0 }));
     assert!(producers.cut(Offset(50), Offset(0)));
@@ -268,9 +275,9 @@ fn markers_of_empty_transactions_do_not_replace_the_last_sequence() {
 fn with_second_transaction(count: i32, high_watermark: i64) -> Producers {
     let mut producers = Producers::default();
     write(&mut producers, 0..2, 0);
-    mark(&mut producers, 0, 2, true, 3);
+    write_marker(&mut producers, 0, 2, true, 3);
     for (at, sequence) in (3..).zip(2..2 + count) {
-        producers.note(&transactional(0, sequence, at), None, Timestamp(1), Offset(high_watermark));
+        producers.record(&transactional(0, sequence, at), None, Timestamp(1), Offset(high_watermark));
     }
     producers
 }
@@ -291,7 +298,7 @@ fn the_log_is_read_again_if_a_truncation_leaves_only_a_marker() {
     for (count, high_watermark) in [(BATCHES_KEPT_MAX as i32 - 1, 3), (4, 7)] {
         let mut producers = with_second_transaction(count, high_watermark);
         assert!(!producers.cut(Offset(3), Offset(high_watermark)), "{count} batches");
-        producers.note_again(&transactional(0, 1, 1), None, Timestamp(1), Offset(3));
+        producers.record_again(&transactional(0, 1, 1), None, Timestamp(1), Offset(3));
         assert_eq!(sent(&producers, 2, 1), Ok(Verdict::New), "{count} batches");
         assert_eq!(sent(&producers, 3, 1), Err(Refused::OutOfOrder { sent: 3, last: 1 }), "{count} batches");
     }
@@ -300,14 +307,14 @@ fn the_log_is_read_again_if_a_truncation_leaves_only_a_marker() {
 #[test]
 fn a_transaction_that_is_read_again_keeps_the_last_stable_offset_of_a_later_one() {
     let mut producers = Producers::default();
-    producers.note(&transactional(0, 0, 90), None, Timestamp(1), Offset(90));
-    mark(&mut producers, 0, 100, true, 95);
+    producers.record(&transactional(0, 0, 90), None, Timestamp(1), Offset(90));
+    write_marker(&mut producers, 0, 100, true, 95);
 
     let of_other = |header: Header| Header { producer_id: ProducerId(8), ..header };
     let marker = EndMarker { commits: true, coordinator_epoch: 3 };
     let at_two = Header { base_offset: Offset(2), ..marker.to_batch(ProducerId(8), 0, Timestamp(1)).header };
-    producers.note_again(&of_other(transactional(0, 0, 0)), None, Timestamp(1), Offset(95));
-    producers.note_again(&at_two, Some(marker), Timestamp(1), Offset(95));
+    producers.record_again(&of_other(transactional(0, 0, 0)), None, Timestamp(1), Offset(95));
+    producers.record_again(&at_two, Some(marker), Timestamp(1), Offset(95));
     assert_eq!([stable(&producers, 95), stable(&producers, 101)], [90, 101]);
 }
 
@@ -315,12 +322,12 @@ fn a_transaction_that_is_read_again_keeps_the_last_stable_offset_of_a_later_one(
 fn truncated_markers_leave_their_transactions_open() {
     for (end, open) in [(1, Some(0)), (2, Some(0)), (3, None), (4, Some(3)), (5, Some(3)), (6, None)] {
         let mut producers = Producers::default();
-        producers.note(&transactional(0, 0, 0), None, Timestamp(1), Offset(0));
-        producers.note(&transactional(0, 1, 1), None, Timestamp(1), Offset(0));
-        mark(&mut producers, 1, 2, false, 0);
-        producers.note(&transactional(1, 0, 3), None, Timestamp(1), Offset(0));
-        producers.note(&transactional(1, 1, 4), None, Timestamp(1), Offset(0));
-        mark(&mut producers, 2, 5, false, 0);
+        producers.record(&transactional(0, 0, 0), None, Timestamp(1), Offset(0));
+        producers.record(&transactional(0, 1, 1), None, Timestamp(1), Offset(0));
+        write_marker(&mut producers, 1, 2, false, 0);
+        producers.record(&transactional(1, 0, 3), None, Timestamp(1), Offset(0));
+        producers.record(&transactional(1, 1, 4), None, Timestamp(1), Offset(0));
+        write_marker(&mut producers, 2, 5, false, 0);
         assert!(producers.cut(Offset(end), Offset(0)));
         let found: Vec<_> = producers.transactions().open().map(|(first, _)| first.0).collect();
         assert_eq!(found, open.into_iter().collect::<Vec<_>>(), "truncated to {end}");
@@ -333,10 +340,10 @@ fn truncated_markers_leave_their_transactions_open() {
 #[test]
 fn producers_with_open_transactions_do_not_expire() {
     let mut producers = Producers::default();
-    producers.note(&transactional(0, 0, 0), None, Timestamp(1), Offset(0));
+    producers.record(&transactional(0, 0, 0), None, Timestamp(1), Offset(0));
     producers.expire(Timestamp(100), 0);
     assert_eq!(producers.len(), 1);
-    mark(&mut producers, 1, 1, true, 2);
+    write_marker(&mut producers, 1, 1, true, 2);
     producers.expire(Timestamp(100), 0);
     assert_eq!(producers.len(), 0);
 }
@@ -350,7 +357,7 @@ fn sent(producers: &Producers, sequence: i32, count: usize) -> Result<Verdict, R
 /// Appends one batch for each sequence number, at offsets from `base`. Those before each are committed.
 fn write(producers: &mut Producers, sequences: impl IntoIterator<Item = i32>, base: i64) {
     for (at, sequence) in (base..).zip(sequences) {
-        producers.note(&transactional(0, sequence, at), None, Timestamp(1), Offset(at));
+        producers.record(&transactional(0, sequence, at), None, Timestamp(1), Offset(at));
     }
 }
 
@@ -365,7 +372,7 @@ fn sequences_of_an_ended_transaction_are_refused() {
         write(&mut producers, 0..10, 0);
         assert!(matches!(sent(&producers, 9, 1), Ok(Verdict::Duplicate(_))));
         assert!(matches!(sent(&producers, 0, 1), Ok(Verdict::Forgotten { .. })));
-        mark(&mut producers, 0, 10, commits, 10);
+        write_marker(&mut producers, 0, 10, commits, 10);
         // A kept batch, a forgotten one, and batches of other sizes.
         for (sequence, count) in [(9, 1), (0, 1), (8, 2), (9, 3), (0, 20)] {
             assert_eq!(sent(&producers, sequence, count), reused(sequence));
@@ -386,7 +393,7 @@ fn only_the_open_transaction_has_duplicates_also_after_a_checkpoint() {
             let sequence = |number| sequence_after(first, number);
             let mut producers = Producers::default();
             write(&mut producers, (0..10).map(sequence), 0);
-            mark(&mut producers, 0, 10, false, 10);
+            write_marker(&mut producers, 0, 10, false, 10);
             write(&mut producers, (10..10 + open_batches).map(sequence), 11);
             let saved = Checkpoint { producers: producers.clone(), ..Checkpoint::default() }.encode();
             for producers in [producers, Checkpoint::decode(&saved).expect("intact").producers] {
@@ -406,7 +413,7 @@ fn only_the_open_transaction_has_duplicates_also_after_a_checkpoint() {
 fn records_of_other_producers_do_not_make_a_retry_look_reused() {
     let mut producers = Producers::default();
     write(&mut producers, [0], 0);
-    mark(&mut producers, 0, 1, false, 1);
+    write_marker(&mut producers, 0, 1, false, 1);
     for sequence in 1..10 {
         write(&mut producers, [sequence], 100 * i64::from(sequence));
         assert!(sent(&producers, 1, 1).is_ok());
@@ -421,7 +428,7 @@ fn a_truncated_marker_makes_its_batches_duplicates_again() {
     for (end, is_reused) in [(4, true), (3, true), (2, false)] {
         let mut producers = Producers::default();
         write(&mut producers, 0..2, 0);
-        mark(&mut producers, 0, 2, false, 2);
+        write_marker(&mut producers, 0, 2, false, 2);
         write(&mut producers, 2..4, 3);
         assert!(producers.cut(Offset(end), Offset(2)));
         let verdict = sent(&producers, 1, 1);

@@ -4,7 +4,7 @@ use super::*;
 use crate::batch::{Builder, RecordOut};
 use crate::ids::ProducerId;
 use crate::partition::producers::Refused;
-use crate::partition::stream::{BOUNDS_ONLY_INTERVAL, GATHER_BYTES, GATHER_MAX, LogBounds};
+use crate::partition::stream::{BOUNDS_ONLY_INTERVAL, COALESCE_BYTES, COALESCE_WAIT_MAX, LogBounds};
 use crate::time::Timestamp;
 use std::sync::LazyLock;
 
@@ -74,7 +74,7 @@ fn a_reset_has_the_state_of_producers_whose_batches_were_deleted() {
         builder.build().header
     };
     let mut producers = Producers::default();
-    producers.note(&header(0), None, Timestamp(1), Offset(1));
+    producers.record(&header(0), None, Timestamp(1), Offset(1));
     let epochs = epochs();
     let log = LeaderLog { producers: &producers, ..log(&epochs) };
 
@@ -164,15 +164,15 @@ fn first_request(replicas: &mut Replicas, from_ms: u64, upto_ms: u64, log_end: i
 /// Like [`first_request`], while these followers are hindered.
 fn first_request_with(
     replicas: &mut Replicas,
-    hindered: &[NodeId],
+    blocked: &[NodeId],
     from_ms: u64,
     upto_ms: u64,
     log_end: i64,
 ) -> Option<(u64, BTreeSet<NodeId>)> {
-    let hindered = set(hindered);
+    let blocked = set(blocked);
     let epochs = epochs();
     let log = LeaderLog { end: Offset(log_end), ..log(&epochs) };
-    let check = |ms| Some((ms, replicas.wanted_in_sync(at(ms), log, Durability::Fsync, &hindered, |_| true)?));
+    let check = |ms| Some((ms, replicas.wanted_in_sync(at(ms), log, Durability::Fsync, &blocked, |_| true)?));
     (from_ms..=upto_ms).step_by(50).find_map(check)
 }
 
@@ -197,7 +197,7 @@ fn a_lagging_follower_leaves_and_an_idle_one_stays() {
 }
 
 #[test]
-fn a_hindered_follower_leaves_soon_after_it_lacks_records_and_returns_later() {
+fn a_blocked_follower_leaves_soon_after_it_lacks_records_and_returns_later() {
     let mut replicas = with_followers([20, 20]);
     assert_eq!(first_request_with(&mut replicas, &[C], 0, 60_000, 20), None, "C has all records");
     replicas.sent(at(60_000), B, Offset(21), 50, source(21, LogBounds::default()));
@@ -205,7 +205,7 @@ fn a_hindered_follower_leaves_soon_after_it_lacks_records_and_returns_later() {
     let left = first_request_with(&mut replicas, &[C], 60_050, 61_000, 21);
     assert_eq!(left, Some((60_550, set(&[ME, B]))), "500 ms after the last check at which it lacked none");
     let request = replicas.ask(set(&[ME, B]), &set(&[C]));
-    assert_eq!(request.moves, [InSyncMove { node: C, joins: false, cause: InSyncCause::NoRoom }]);
+    assert_eq!(request.moves, [InSyncMove { node: C, joins: false, cause: InSyncCause::NoSpace }]);
     replicas.applied(versioned(&[ME, B], 1, 2), at(60_600));
     replicas.sent(at(60_600), C, Offset(21), 50, source(21, LogBounds::default()));
     replicas.progress(at(60_600), C, progress(21, 21), Offset(21));
@@ -337,7 +337,7 @@ fn a_late_follower_uses_the_store_again_when_it_has_all_records() {
 }
 
 #[test]
-fn a_hindered_follower_gets_the_link_and_its_whole_time() {
+fn a_blocked_follower_gets_the_link_and_its_whole_time() {
     let epochs = epochs();
     let log = LeaderLog { end: Offset(21), ..log(&epochs) };
     let mut replicas = replicas(&[ME, B], 1);
@@ -440,19 +440,23 @@ fn small_appends_are_batched_per_message() {
     replicas.ordered(100);
     let later = LogBounds { high_watermark: Offset(20), ..bounds };
     assert_eq!(replicas.due(at(1), B, source(22, later)), None, "the bounds wait for the records");
-    assert_eq!(replicas.due_at(source(22, later), |_| false), Some(at(1) + GATHER_MAX));
+    assert_eq!(replicas.due_at(source(22, later), |_| false), Some(at(1) + COALESCE_WAIT_MAX));
     let awaited = Source { is_awaited: true, ..source(22, later) };
     assert_eq!(from(replicas.due(at(1), B, awaited)), Some(21), "a producer waits for the followers");
-    assert_eq!(from(replicas.due(at(1) + GATHER_MAX, B, source(22, bounds))), Some(21), "the maximum delay has passed");
+    assert_eq!(
+        from(replicas.due(at(1) + COALESCE_WAIT_MAX, B, source(22, bounds))),
+        Some(21),
+        "the maximum delay has passed"
+    );
     replicas.ordered(100);
     replicas.progress(at(2), B, answer(21), Offset(23));
     assert_eq!(from(replicas.due(at(2), B, source(23, bounds))), Some(21), "the follower has reported");
     replicas.sent(at(2), B, Offset(23), 200, source(23, bounds));
-    replicas.ordered(GATHER_BYTES - 1);
+    replicas.ordered(COALESCE_BYTES - 1);
     assert_eq!(replicas.due(at(2), B, source(24, bounds)), None);
     replicas.ordered(1);
     assert_eq!(from(replicas.due(at(2), B, source(25, bounds))), Some(23), "enough bytes for a message");
-    replicas.sent(at(2), B, Offset(24), GATHER_BYTES - 1, source(25, bounds));
+    replicas.sent(at(2), B, Offset(24), COALESCE_BYTES - 1, source(25, bounds));
     assert_eq!(replicas.due(at(2), B, source(25, bounds)), None, "few bytes are left");
 }
 

@@ -13,12 +13,12 @@ use std::ops::Range;
 
 /// Where the batches of each stream are.
 #[derive(Debug, Default)]
-pub struct Places {
+pub struct StreamPositions {
     spans: BTreeMap<NodeId, Span>,
     ranges: BTreeMap<StreamId, Range<u64>>,
 }
 
-impl Places {
+impl StreamPositions {
     /// The span of the follower, and the range of the stream in the object.
     pub(super) fn of(&self, stream: StreamId) -> Option<(Span, Range<u64>)> {
         Some((self.spans.get(&stream.1)?.clone(), self.ranges.get(&stream)?.clone()))
@@ -26,7 +26,7 @@ impl Places {
 }
 
 /// **Copies** the batches into an object.
-pub fn pack(streams: &BTreeMap<StreamId, Vec<Batch>>, digest: impl Fn(&[u8]) -> [u8; 32]) -> (Bytes, Places) {
+pub fn pack(streams: &BTreeMap<StreamId, Vec<Batch>>, digest: impl Fn(&[u8]) -> [u8; 32]) -> (Bytes, StreamPositions) {
     let mut followers = BTreeMap::<LogId, Vec<NodeId>>::new();
     for (log, to) in streams.keys() {
         followers.entry(*log).or_default().push(*to);
@@ -34,43 +34,43 @@ pub fn pack(streams: &BTreeMap<StreamId, Vec<Batch>>, digest: impl Fn(&[u8]) -> 
     let mut logs: Vec<(Vec<NodeId>, LogId)> = followers.into_iter().map(|(log, nodes)| (nodes, log)).collect();
     logs.sort_unstable();
 
-    let mut placed = Placed::default();
-    let mut places = Places::default();
+    let mut packed = PackedBatches::default();
+    let mut positions = StreamPositions::default();
     let mut spans = BTreeMap::<NodeId, Range<u64>>::new();
     for (mut nodes, log) in logs {
-        let first_of_log = placed.batches.len();
+        let first_of_log = packed.batches.len();
         nodes.sort_by_key(|to| streams[&(log, *to)].first().map(|batch| batch.header.base_offset));
         for to in nodes {
-            let range = placed.add(first_of_log, &streams[&(log, to)]);
+            let range = packed.add(first_of_log, &streams[&(log, to)]);
             spans.entry(to).or_insert(range.clone()).end = range.end;
-            places.ranges.insert((log, to), range);
+            positions.ranges.insert((log, to), range);
         }
     }
 
-    let mut content = Vec::with_capacity(placed.bytes as usize);
-    for (_, batch) in &placed.batches {
+    let mut content = Vec::with_capacity(packed.bytes as usize);
+    for (_, batch) in &packed.batches {
         content.extend_from_slice(&batch.header.to_bytes());
         content.extend_from_slice(&batch.records);
     }
     for (to, range) in spans {
-        let same = places.spans.values().find(|span| span.range == range).cloned();
+        let same = positions.spans.values().find(|span| span.range == range).cloned();
         let span = same.unwrap_or_else(|| {
             let digest = digest(&content[range.start as usize..range.end as usize]);
             Span { range, digest }
         });
-        places.spans.insert(to, span);
+        positions.spans.insert(to, span);
     }
-    (content.into(), places)
+    (content.into(), positions)
 }
 
 /// The batches of an object, with their positions.
 #[derive(Default)]
-struct Placed<'a> {
+struct PackedBatches<'a> {
     batches: Vec<(u64, &'a Batch)>,
     bytes: u64,
 }
 
-impl<'a> Placed<'a> {
+impl<'a> PackedBatches<'a> {
     /// Returns the range of `wanted`. It shares the batches from index `from` on, if they are the same. Their headers tell that:
     /// a compaction between two reads changes the checksum.
     fn add(&mut self, from: usize, wanted: &'a [Batch]) -> Range<u64> {

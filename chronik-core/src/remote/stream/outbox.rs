@@ -6,7 +6,7 @@
 //! **Only records wait here.** Before any other message of a stream uses the link, the records that wait for it are sent there, too.
 //! So the order holds, and a waiting message keeps no permit that other topics need.
 
-use super::layout::Places;
+use super::layout::StreamPositions;
 use super::{MESSAGE_BYTES, Memory, StreamId, bytes_of, only_watermark};
 use crate::batch::Batch;
 use crate::ids::{NodeId, TopicId};
@@ -97,7 +97,7 @@ struct Object {
     streams: BTreeMap<StreamId, Vec<(Records, Permit)>>,
     is_sealed: bool,
     /// Where its records are, or why they use the link.
-    outcome: Option<Result<(ObjectId, Places), Way>>,
+    outcome: Option<Result<(ObjectId, StreamPositions), Way>>,
 }
 
 struct Open {
@@ -382,12 +382,12 @@ impl Outbox {
     }
 
     /// A sealed object is in the store. With `None` its write has failed.
-    pub fn written(&mut self, now: Monotonic, number: u64, written: Option<(ObjectId, Places)>) {
+    pub fn written(&mut self, now: Monotonic, number: u64, written: Option<(ObjectId, StreamPositions)>) {
         self.resolve(now, number, written.ok_or(Way::Failure));
     }
 
     /// Sends the records or the references of the objects that wait for nothing any more.
-    fn resolve(&mut self, now: Monotonic, number: u64, outcome: Result<(ObjectId, Places), Way>) {
+    fn resolve(&mut self, now: Monotonic, number: u64, outcome: Result<(ObjectId, StreamPositions), Way>) {
         if let Some(object) = self.objects.get_mut(&number) {
             object.outcome = Some(outcome);
         }
@@ -395,7 +395,7 @@ impl Outbox {
             let Some(outcome) = first.get_mut().outcome.take() else { return };
             let streams = first.remove().streams;
             match outcome {
-                Ok((id, places)) => self.send_references(now, streams, id, &places),
+                Ok((id, positions)) => self.send_references(now, streams, id, &positions),
                 Err(way) => {
                     for (stream, messages) in streams {
                         self.send_over_link(stream, messages, way);
@@ -410,7 +410,7 @@ impl Outbox {
         now: Monotonic,
         streams: BTreeMap<StreamId, Vec<(Records, Permit)>>,
         object: ObjectId,
-        places: &Places,
+        positions: &StreamPositions,
     ) {
         let mut counts = BTreeMap::<NodeId, u32>::new();
         for (_, to) in streams.keys() {
@@ -419,8 +419,8 @@ impl Outbox {
         for (stream, messages) in streams {
             let (log, to) = stream;
             let bounds = messages.last().map(|(last, _)| (last.epoch, last.high_watermark, last.log_start));
-            let place = places.of(stream).filter(|_| !self.is_paused(now, to));
-            let (Some((epoch, high_watermark, log_start)), Some((span, range))) = (bounds, place) else {
+            let position = positions.of(stream).filter(|_| !self.is_paused(now, to));
+            let (Some((epoch, high_watermark, log_start)), Some((span, range))) = (bounds, position) else {
                 self.send_over_link(stream, messages, Way::Failure);
                 continue;
             };

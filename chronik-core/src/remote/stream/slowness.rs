@@ -26,7 +26,7 @@ impl Slowness {
     }
 
     /// Records a request that has succeeded. Returns the reason if the link must be used.
-    pub fn note(&mut self, verb: &str, bytes: u64, took: Duration) -> Option<String> {
+    pub fn record(&mut self, verb: &str, bytes: u64, took: Duration) -> Option<String> {
         let allowed = self.usual_max + Duration::from_millis(bytes / BYTES_PER_MS);
         self.excess = (self.excess + took).saturating_sub(allowed).min(EXCESS_MAX);
         (self.excess == EXCESS_MAX).then(|| {

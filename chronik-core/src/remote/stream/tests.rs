@@ -1,6 +1,6 @@
 //! An outbox with a link that records what it gets, and the content of objects.
 
-use super::layout::{Places, pack, unpack};
+use super::layout::{StreamPositions, pack, unpack};
 use super::outbox::{FOLLOWER_BYTES_MAX, LATE, NO_MEMORY, Opened, Outbox, Settings, Way};
 use super::*;
 use crate::batch::{Batch, Builder, RecordOut};
@@ -70,7 +70,7 @@ impl Node {
         self.outbox.send(at(ms), stream, Message::Records(records(vec![batch])), None)
     }
 
-    fn seal(&mut self, ms: u64, number: u64) -> Option<(ObjectId, Places)> {
+    fn seal(&mut self, ms: u64, number: u64) -> Option<(ObjectId, StreamPositions)> {
         let sealed = self.outbox.seal(at(ms), number)?;
         Some((OBJECT, pack(&sealed.streams, digest).1))
     }
@@ -293,9 +293,9 @@ fn nothing_reaches_the_next_session() {
 
 /// Returns the size of the object, after each stream has got its batches back.
 fn packed_bytes(streams: &BTreeMap<StreamId, Vec<Batch>>) -> usize {
-    let (content, places) = pack(streams, digest);
+    let (content, positions) = pack(streams, digest);
     for (stream, batches) in streams {
-        let (span, range) = places.of(*stream).expect("it has a place");
+        let (span, range) = positions.of(*stream).expect("it has a place");
         let read = content.slice(span.range.start as usize..span.range.end as usize);
         assert_eq!(digest(&read), span.digest);
         let Records { epoch, high_watermark, log_start, .. } = records(Vec::new());
@@ -324,8 +324,8 @@ fn a_follower_does_not_read_the_partitions_of_others() {
     let stream = |partition: i32| (LogId { partition, ..LOG }, NodeId(2 + partition % 2));
     let streams: BTreeMap<_, _> = (0..6).map(|partition| (stream(partition), vec![batch(0, 100)])).collect();
     let half = packed_bytes(&streams) as u64 / 2;
-    let places = pack(&streams, digest).1;
-    let spans = [0, 1].map(|partition| places.of(stream(partition)).map(|(span, _)| span.range));
+    let positions = pack(&streams, digest).1;
+    let spans = [0, 1].map(|partition| positions.of(stream(partition)).map(|(span, _)| span.range));
     assert_eq!(spans, [Some(0..half), Some(half..2 * half)]);
 }
 
@@ -333,8 +333,9 @@ fn a_follower_does_not_read_the_partitions_of_others() {
 #[test]
 fn a_small_part_does_not_keep_its_span_in_memory() {
     let other = (LogId { partition: 1, ..LOG }, B.1);
-    let (content, places) = pack(&BTreeMap::from([(B, vec![batch(0, 100)]), (other, vec![batch(0, 10_000)])]), digest);
-    let (span, range) = places.of(B).expect("it has a place");
+    let (content, positions) =
+        pack(&BTreeMap::from([(B, vec![batch(0, 100)]), (other, vec![batch(0, 10_000)])]), digest);
+    let (span, range) = positions.of(B).expect("it has a place");
     let read = Bytes::copy_from_slice(&content[span.range.start as usize..span.range.end as usize]);
     let Records { epoch, high_watermark, log_start, .. } = records(Vec::new());
     let stored = Stored { epoch, high_watermark, log_start, object: OBJECT, span, references: 2, range };
@@ -367,7 +368,7 @@ fn only_lasting_delays_make_a_store_slow() {
     let first_slow = |interval_ms, bytes, times_ms: &[u64]| {
         let mut slowness = slowness::Slowness::new(Duration::from_millis(interval_ms));
         let mut times = times_ms.iter().cycle().take(200);
-        times.position(|ms| slowness.note("read", bytes, Duration::from_millis(*ms)).is_some())
+        times.position(|ms| slowness.record("read", bytes, Duration::from_millis(*ms)).is_some())
     };
     assert_eq!(first_slow(250, 0, &[1_000]), Some(4));
     assert_eq!(first_slow(250, 0, &[1_500, 50]), Some(6));

@@ -25,7 +25,7 @@ fn attempt(words: &[&str]) -> Vec<Step> {
             "stops-follower" => facts.stops_follower = true,
             "alone" => facts.has_other_replicas = false,
             "away" => facts.away = Some(AWAY),
-            "disk-offline" => facts.awaited_spare = Some(DiskOffline(AWAY, "/b".into())),
+            "disk-offline" => facts.awaited_stale_copy = Some(DiskOffline(AWAY, "/b".into())),
             "uncommitted" => facts.cannot_commit = true,
             "joining" => facts.joining = Some(JOINING),
             "fallback" => facts.fallback = Some(JOINING),
@@ -34,7 +34,7 @@ fn attempt(words: &[&str]) -> Vec<Step> {
             "had-read-errors" => facts.last_result = ReadErrors,
             "was-refilling" => facts.last_result = Refilling,
             "copied" => copied = Copied::All,
-            "full" => copied = Copied::NoRoom("why".into()),
+            "full" => copied = Copied::NoSpace("why".into()),
             "fails" => copied = Copied::Failed("why".into()),
             other => assert!(["intact", "upload-lost"].contains(&other), "{other}"),
         }

@@ -61,9 +61,9 @@ impl SharePartition {
     }
 
     /// All records before this offset have arrived.
-    pub fn note_end(&mut self, log_end: i64, now: Monotonic) {
+    pub fn record_log_end(&mut self, log_end: i64, now: Monotonic) {
         if !self.waits.delay.is_zero() {
-            self.delay.note_end(log_end, now, self.waits.delay);
+            self.delay.record_log_end(log_end, now, self.waits.delay);
         }
     }
 

@@ -144,7 +144,7 @@ fn the_largest_state_can_be_stored() {
 #[test]
 fn a_batch_is_due_one_delay_after_its_time() {
     let (mut records, batches) = (with(DELAY), [(0..5, now(840).wall), (5..9, now(900).wall)]);
-    records.note_end(1_000_000, at(1_000));
+    records.record_log_end(1_000_000, at(1_000));
     assert_eq!(records.first_delayed(&batches, now(1_000)), Some(5));
     assert_eq!(take(&mut records, "a", 50), [(0, 5, 1)]);
     let waiting = records.waiting(1_000_000, now(1_000), &LIMITS).unwrap();
@@ -157,8 +157,8 @@ fn a_batch_is_due_one_delay_after_its_time() {
 fn batches_from_the_future_and_without_a_time_count_from_their_arrival() {
     let mut records = with(DELAY);
     let batches = [(0..1, Timestamp(i64::MAX)), (1..2, Timestamp::NONE), (2..3, Timestamp(i64::MAX))];
-    records.note_end(2, at(1_000));
-    records.note_end(3, at(1_100));
+    records.record_log_end(2, at(1_000));
+    records.record_log_end(3, at(1_100));
     let first = [1_159, 1_170, 1_270].map(|second| records.first_delayed(&batches, now(second)));
     assert_eq!(first, [Some(0), Some(2), None]);
 }

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 impl<K> Coordinator<K> {
     /// Call it after [`Coordinator::verify`] has succeeded. The start is stored with the next record of the id. The highest one
     /// counts, since the others are from attempts that have failed, or from late requests of the previous transaction.
-    pub fn note_start(&mut self, id: &str, topic: &str, partition: i32, start: Start) {
+    pub fn record_partition_start(&mut self, id: &str, topic: &str, partition: i32, start: Start) {
         let Some(entry) = self.entries.get_mut(id) else { return };
         let stored = entry.decided.as_ref().map(|decided| &decided.starts);
         let is_lower = |known: &Starts| known.get(topic).and_then(|it| it.get(&partition)) < Some(&start);

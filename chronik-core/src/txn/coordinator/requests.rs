@@ -109,7 +109,7 @@ impl<K> Coordinator<K> {
         self.submit(now, id, Request::End { request, fresh }, key);
     }
 
-    /// Stores the [recorded starts](Coordinator::note_start) of the ongoing transaction now.
+    /// Stores the [recorded starts](Coordinator::record_partition_start) of the ongoing transaction now.
     pub fn store_starts(&mut self, now: Now, id: &str, producer: Identity, key: K) {
         self.submit(now, id, Request::StoreStarts { producer }, key);
     }

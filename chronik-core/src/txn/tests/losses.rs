@@ -16,7 +16,7 @@ impl Simulation {
         sim.initialise(None, 7).expect("new");
         sim.add(identity(7, 0), version, T0).expect("added");
         for offset in [10, 4].into_iter().filter(|_| version < 2) {
-            sim.coordinator.note_start(ID, "t", 0, start(offset));
+            sim.coordinator.record_partition_start(ID, "t", 0, start(offset));
         }
         sim
     }
@@ -70,7 +70,7 @@ fn with_v1_a_commit_is_proved_only_for_its_start() {
 
     // The next one has added the partition, and has not written to it. A verification of the former one arrives late.
     sim.add(identity(7, 0), 0, T0).expect("added");
-    sim.coordinator.note_start(ID, "t", 0, start(10));
+    sim.coordinator.record_partition_start(ID, "t", 0, start(10));
     sim.end(identity(7, 0), 0, Decision::Commit).expect("committed");
     assert_eq!(sim.outcome(identity(7, 0), true), Some(Outcome::Unknown));
 }

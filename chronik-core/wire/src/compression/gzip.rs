@@ -17,41 +17,41 @@ const TRAILER_BYTES: usize = 8;
 /// The size of a decompressed piece: it fits into a processor's cache, and most batches fit into it.
 const PIECE_BYTES: usize = 64 * 1024;
 
-enum Place {
+enum State {
     Header,
     Data,
     End,
 }
 
 pub(super) struct Gzip<'a> {
-    state: &'a mut Decompress,
+    inflater: &'a mut Decompress,
     rest: &'a [u8],
-    place: Place,
+    state: State,
     checksum: Crc,
 }
 
 impl<'a> Gzip<'a> {
-    pub(super) fn new(state: &'a mut Option<Decompress>, records: &'a [u8]) -> Self {
-        let state = state.get_or_insert_with(|| Decompress::new(false));
-        Self { state, rest: records, place: Place::Header, checksum: Crc::new() }
+    pub(super) fn new(inflater: &'a mut Option<Decompress>, records: &'a [u8]) -> Self {
+        let inflater = inflater.get_or_insert_with(|| Decompress::new(false));
+        Self { inflater, rest: records, state: State::Header, checksum: Crc::new() }
     }
 
     /// Decompresses the next piece. An empty piece marks the end.
     pub(super) fn next(&mut self, out: &mut Buffer) -> io::Result<usize> {
         loop {
-            match self.place {
-                Place::End => return Ok(0),
-                Place::Header => {
+            match self.state {
+                State::End => return Ok(0),
+                State::Header => {
                     self.rest = after_header(self.rest)?;
-                    self.state.reset(false);
+                    self.inflater.reset(false);
                     self.checksum.reset();
-                    self.place = Place::Data;
+                    self.state = State::Data;
                 }
-                Place::Data => {
+                State::Data => {
                     let out = out.room(PIECE_BYTES)?;
-                    let (read, written) = (self.state.total_in(), self.state.total_out());
-                    let status = self.state.decompress(self.rest, out, FlushDecompress::None).map_err(malformed)?;
-                    let (read, written) = (self.state.total_in() - read, self.state.total_out() - written);
+                    let (read, written) = (self.inflater.total_in(), self.inflater.total_out());
+                    let status = self.inflater.decompress(self.rest, out, FlushDecompress::None).map_err(malformed)?;
+                    let (read, written) = (self.inflater.total_in() - read, self.inflater.total_out() - written);
                     self.rest = &self.rest[read as usize..];
                     self.checksum.update(&out[..written as usize]);
                     match status {
@@ -74,7 +74,7 @@ impl<'a> Gzip<'a> {
             return Err(malformed("its checksum or its length is wrong"));
         }
         let is_member = rest.len() > FIXED_HEADER_BYTES + TRAILER_BYTES && after_header(rest).is_ok();
-        (self.rest, self.place) = (rest, if is_member { Place::Header } else { Place::End });
+        (self.rest, self.state) = (rest, if is_member { State::Header } else { State::End });
         Ok(())
     }
 }

@@ -31,9 +31,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A row has the name and the fields of the request, the report, the [`Place`], and the [`Right`]s, which are all needed.
+/// A row has the name and the fields of the request, the report, the [`Route`], and the [`Right`]s, which are all needed.
 macro_rules! operations {
-    ($($(#[$doc:meta])* $name:ident { $($field:ident: $kind:ty),* } => $report:ty, $place:ident, $rights:expr $(, takes $seconds:literal)?;)*) => {$(
+    ($($(#[$doc:meta])* $name:ident { $($field:ident: $kind:ty),* } => $report:ty, $route:ident, $rights:expr $(, takes $seconds:literal)?;)*) => {$(
         $(#[$doc])*
         #[derive(Clone, Debug, Serialize, Deserialize)]
         #[serde(deny_unknown_fields)]
@@ -42,7 +42,7 @@ macro_rules! operations {
         impl Operation for $name {
             type Report = $report;
             const NAME: &str = stringify!($name);
-            const PLACE: Place = Place::$place;
+            const ROUTE: Route = Route::$route;
             $(const TAKES: Duration = Duration::from_secs($seconds);)?
 
             #[allow(unused_variables, unused_imports)]
@@ -68,7 +68,7 @@ operations! {
     /// without a controller names itself there.
     IsController {} => bool, Node, [];
     /// Lists what can be restored of the topics that the client may describe.
-    ListKept {} => Vec<Kept>, Controller, [];
+    ListKept {} => Vec<SoftDeleted>, Controller, [];
     /// Restores, erases or hides the soft-deleted data of the topics with these names. Fails with the first refusal.
     Undo { commands: Vec<(String, Text<Command>)>, dry_run: bool } => (), Controller, commands.iter().flat_map(to_undo);
     /// Stores the retention in the configuration file of a node. Returns the number of topics whose retention falls.
@@ -122,7 +122,7 @@ operations! {
     /// Lists this node's copies of these partitions, in their order.
     ListCopies { logs: Vec<repair::Position> } => Vec<Holding>, Node, [Cluster(ClusterAction)], takes 5;
     /// Like [`ReadCopy`], for one of the stale copies of this node's replica. They are numbered from 0.
-    ReadSpare { from: repair::Position, upto: i64, number: usize } => repair::SpareOffer, Node, [Cluster(ClusterAction)];
+    ReadSpare { from: repair::Position, upto: i64, number: usize } => repair::StaleCopyOffer, Node, [Cluster(ClusterAction)];
     /// Checks the records of this node's replica from a position on. With `upto`, also returns them.
     ReadCopy { from: repair::Position, upto: Option<i64> } => repair::Offer, Node, [Cluster(ClusterAction)];
     /// Moves the leadership of a node's damaged replicas to intact ones. For some seconds, no leadership returns to the node.
@@ -198,7 +198,7 @@ fn to_undo((topic, Text(command)): &(String, Text<Command>)) -> Vec<Right<'_>> {
 
 /// Where an operation runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Route {
     Any,
     /// On the node that the caller names.
     Node,
@@ -219,7 +219,7 @@ pub enum Right<'a> {
 pub trait Operation: Serialize + DeserializeOwned + Send + Sync + 'static {
     type Report: Serialize + DeserializeOwned + Send;
     const NAME: &str;
-    const PLACE: Place;
+    const ROUTE: Route;
     /// How long a node may work on it, in addition to the client's time-out.
     const TAKES: Duration = Duration::ZERO;
 

@@ -55,7 +55,7 @@ reports! {
     }
 
     /// What a stale copy has from an offset on.
-    pub struct SpareOffer {
+    pub struct StaleCopyOffer {
         /// Empty if the replica has fewer stale copies.
         pub offer: Offer,
         pub spares: usize,

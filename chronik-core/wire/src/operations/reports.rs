@@ -107,7 +107,7 @@ reports! {
     pub struct Durations { pub calls: u64, pub mean_ms: f64, pub p99_below_ms: Option<f64> }
 
     /// A deleted topic, or the records that a lower retention has removed from a topic.
-    pub struct Kept {
+    pub struct SoftDeleted {
         pub topic: String,
         /// The topic's id as Kafka's tools show it, and as commands name it.
         pub id: String,
@@ -262,7 +262,7 @@ reports! {
     pub struct Unreadable { pub why: String, pub lost_until: Option<i64> }
 }
 
-impl Kept {
+impl SoftDeleted {
     pub fn is_topic(&self) -> bool {
         self.kept == "topic"
     }

@@ -19,7 +19,7 @@ const EPOCH: i32 = 0x2b_9d_e1_c7;
 const TIME: i64 = 0x01_a3_f4_b8_96_d5;
 const VALUE: &str = "a-value-to-damage";
 /// The same bytes are damaged in at most this many positions. The last ones are the most likely to be in use.
-const PLACES_MAX: usize = 4;
+const POSITIONS_MAX: usize = 4;
 
 /// What is damaged, and the bytes by which it is found.
 fn patterns() -> Vec<(&'static str, Vec<u8>)> {
@@ -55,13 +55,13 @@ fn history() -> (History, usize) {
 }
 
 /// The files and positions at which the pattern occurs.
-fn places(files: &[(PathBuf, Vec<u8>)], pattern: &[u8]) -> Vec<(PathBuf, usize)> {
-    let mut places = Vec::new();
+fn positions(files: &[(PathBuf, Vec<u8>)], pattern: &[u8]) -> Vec<(PathBuf, usize)> {
+    let mut positions = Vec::new();
     for (name, content) in files {
         let found = content.windows(pattern.len()).enumerate().rev().filter(|(_, bytes)| *bytes == pattern);
-        places.extend(found.take(PLACES_MAX).map(|(at, _)| (name.clone(), at)));
+        positions.extend(found.take(POSITIONS_MAX).map(|(at, _)| (name.clone(), at)));
     }
-    places
+    positions
 }
 
 /// The files without the zeros at their ends, which may be many megabytes.
@@ -79,19 +79,19 @@ fn contents(directory: &Path) -> std::io::Result<Vec<(PathBuf, Vec<u8>)>> {
 }
 
 pub(crate) fn flipped(judge: &Judge) {
-    let place = temp_dir();
+    let scratch = temp_dir();
     let (history, kept) = history();
-    let mut actor = Actor::start(&judge.subject, place.path());
+    let mut actor = Actor::start(&judge.subject, scratch.path());
     history.steps.iter().for_each(|step| actor.must(step));
     closed(&actor.engine);
     let possible = Expected::default().moments(&history.steps).split_off(kept);
-    let files = contents(place.path()).unwrap_or_else(|error| io_failure(error));
+    let files = contents(scratch.path()).unwrap_or_else(|error| io_failure(error));
     for (what, pattern) in patterns() {
-        for (name, at) in places(&files, &pattern) {
+        for (name, at) in positions(&files, &pattern) {
             let copy = temp_dir();
             let file = copy.path().join(&name);
             let damaged =
-                copy_tree(place.path(), copy.path()).and_then(|()| fs::read(&file)).and_then(|mut content| {
+                copy_tree(scratch.path(), copy.path()).and_then(|()| fs::read(&file)).and_then(|mut content| {
                     content[at + 1] ^= 1;
                     fs::write(&file, content)
                 });

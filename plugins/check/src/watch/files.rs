@@ -236,9 +236,9 @@ mod tests {
     }
 
     fn left(files: &Files, crash: Crash) -> Vec<u8> {
-        let place = tempfile::tempdir().expect("a directory");
-        files.after(crash).write(place.path()).expect("written");
-        fs::read(place.path().join("state")).expect("it exists")
+        let scratch = tempfile::tempdir().expect("a directory");
+        files.after(crash).write(scratch.path()).expect("written");
+        fs::read(scratch.path().join("state")).expect("it exists")
     }
 
     #[test]

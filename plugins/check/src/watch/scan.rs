@@ -178,14 +178,14 @@ mod tests {
 
     #[test]
     fn a_file_that_is_synced_before_it_has_a_name_keeps_its_content() {
-        let place = tempfile::tempdir().expect("a directory");
-        let mut scanner = Scanner::resume(place.path(), &Files::default()).expect("it is empty");
-        let file = open(place.path(), OFlags::TMPFILE | OFlags::RDWR, Mode::RUSR | Mode::WUSR).expect("opened");
+        let scratch = tempfile::tempdir().expect("a directory");
+        let mut scanner = Scanner::resume(scratch.path(), &Files::default()).expect("it is empty");
+        let file = open(scratch.path(), OFlags::TMPFILE | OFlags::RDWR, Mode::RUSR | Mode::WUSR).expect("opened");
         let descriptor = PathBuf::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
         fs::write(&descriptor, "synced").expect("written");
         scanner.sync(&descriptor).expect("read");
         fs::write(&descriptor, "later").expect("written");
-        linkat(CWD, &descriptor, CWD, place.path().join("state"), AtFlags::SYMLINK_FOLLOW).expect("linked");
+        linkat(CWD, &descriptor, CWD, scratch.path().join("state"), AtFlags::SYMLINK_FOLLOW).expect("linked");
         scanner.scan().expect("read");
 
         let left = tempfile::tempdir().expect("a directory");

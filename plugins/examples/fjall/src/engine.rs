@@ -145,8 +145,8 @@ fn load(store: &Store, id: LogId, record: Record) -> Result<Index, EngineError> 
     let mut gone = Vec::new();
     let mut end = None;
     let mut epoch = LeaderEpoch::default();
-    let place = record.place(id);
-    for head in store.heads(place) {
+    let instance = record.instance(id);
+    for head in store.heads(instance) {
         let (head, len) = head.map_err(io("reading a log's runs"))?;
         if record.cut.is_some_and(|cut| head.base >= cut) {
             gone.push(head.base);
@@ -166,7 +166,7 @@ fn load(store: &Store, id: LogId, record: Record) -> Result<Index, EngineError> 
             entries.push_back(Entry { head, len, number: entries.len() as u64 + 1, unwritten: None });
         }
     }
-    store.remove_runs(place, &gone).map_err(io("finishing what was interrupted"))?;
+    store.remove_runs(instance, &gone).map_err(io("finishing what was interrupted"))?;
     let record = Record { cut: None, ..record };
     if !gone.is_empty() {
         let mut changes = store.changes();
@@ -189,19 +189,19 @@ impl WalEngine for FjallEngine {
         if let Some(open) = self.open_log(id) {
             return if options.mode == OpenMode::CreateNew { Err(EngineError::AlreadyExists(id)) } else { Ok(open) };
         }
-        let (index, place) = match store.record(id).map_err(io("looking for a log"))? {
+        let (index, instance) = match store.record(id).map_err(io("looking for a log"))? {
             Some(_) if options.mode == OpenMode::CreateNew => return Err(EngineError::AlreadyExists(id)),
-            Some(record) => (load(store, id, record)?, record.place(id)),
+            Some(record) => (load(store, id, record)?, record.instance(id)),
             None if options.mode == OpenMode::Existing => return Err(EngineError::NotFound(id)),
             None => {
                 let record = store.first_record(id).map_err(io("creating a log"))?;
                 let mut changes = store.changes();
                 changes.record(id, &record);
                 changes.commit(true).map_err(io("creating a log"))?;
-                (Index::of(&record, VecDeque::new()), record.place(id))
+                (Index::of(&record, VecDeque::new()), record.instance(id))
             }
         };
-        let log = Arc::new(Log::new(place, index, self.shared.clone()));
+        let log = Arc::new(Log::new(instance, index, self.shared.clone()));
         self.shared.logs().insert(id, log.clone());
         self.known().insert(id, 0);
         Ok(log)

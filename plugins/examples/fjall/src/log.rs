@@ -2,7 +2,7 @@
 
 use crate::index::{Index, OutOfRange, Removal};
 use crate::shared::{Read, Shared, Work};
-use crate::store::Place;
+use crate::store::LogInstance;
 use chronik_plugin_sdk::bytes::Bytes;
 use chronik_plugin_sdk::crc32c;
 use chronik_plugin_sdk::ids::{LogId, Offset};
@@ -29,16 +29,16 @@ struct Inner {
 /// The implementation of [`Wal`].
 pub struct Log {
     pub id: LogId,
-    pub place: Place,
+    pub instance: LogInstance,
     shared: Arc<Shared>,
     inner: Mutex<Inner>,
     closed: Condvar,
 }
 
 impl Log {
-    pub fn new(place: Place, index: Index, shared: Arc<Shared>) -> Self {
+    pub fn new(instance: LogInstance, index: Index, shared: Arc<Shared>) -> Self {
         let inner = Mutex::new(Inner { index, life: Life::Open, failed: None });
-        Self { id: place.log, place, shared, inner, closed: Condvar::new() }
+        Self { id: instance.log, instance, shared, inner, closed: Condvar::new() }
     }
 
     fn inner(&self) -> MutexGuard<'_, Inner> {
@@ -143,7 +143,7 @@ impl Wal for Log {
             None if bytes > self.shared.run_bytes_max => {
                 Refused::TooLarge { max: usize::try_from(self.shared.run_bytes_max).unwrap_or(usize::MAX) }
             }
-            None => match self.shared.take_room(bytes) {
+            None => match self.shared.take_space(bytes) {
                 Err(why) => why,
                 Ok(()) => {
                     let crc = run.bytes.slices().fold(0, crc32c::crc32c_append);

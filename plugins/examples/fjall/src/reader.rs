@@ -3,7 +3,7 @@
 use crate::index::{Chosen, OutOfRange};
 use crate::log::Log;
 use crate::shared::{Read, Shared};
-use crate::store::{Place, Store, StoreError};
+use crate::store::{LogInstance, Store, StoreError};
 use chronik_plugin_sdk::bytes::Bytes;
 use chronik_plugin_sdk::crc32c;
 use chronik_plugin_sdk::ids::Offset;
@@ -17,7 +17,7 @@ pub fn run(shared: &Shared, store: &Store) {
             let log = shared.log(log).ok_or(WalError::Closed)?;
             let mut chosen = chosen;
             loop {
-                match fetch(store, log.place, &chosen) {
+                match fetch(store, log.instance, &chosen) {
                     Ok(chunk) => return Ok(chunk),
                     // The chosen runs may have been removed and replaced by others. Choose again.
                     Err(_) if !undisturbed(&log, &chosen) => {
@@ -47,14 +47,14 @@ enum NotRead {
     Store(StoreError),
 }
 
-fn fetch(store: &Store, place: Place, chosen: &Chosen) -> Result<Chunk, NotRead> {
+fn fetch(store: &Store, instance: LogInstance, chosen: &Chosen) -> Result<Chunk, NotRead> {
     let mut chunk = Chunk { base: chosen.base, next_offset: chosen.next, ..Chunk::default() };
     for entry in &chosen.entries {
         if let Some(body) = &entry.unwritten {
             chunk.bytes.append(body.clone());
             continue;
         }
-        let body = store.body(place, entry.head.base).map_err(NotRead::Store)?;
+        let body = store.body(instance, entry.head.base).map_err(NotRead::Store)?;
         let right = body.filter(|body| body.len() == entry.len as usize && crc32c::crc32c(body) == entry.head.crc);
         let body = right.ok_or(NotRead::Damaged(entry.head.base))?;
         if !body.is_empty() {

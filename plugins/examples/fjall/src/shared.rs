@@ -148,7 +148,7 @@ impl Shared {
     }
 
     /// Counts an append, unless it exceeds the limit.
-    pub fn take_room(&self, bytes: u64) -> Result<(), Refused> {
+    pub fn take_space(&self, bytes: u64) -> Result<(), Refused> {
         let queued = self.unwritten();
         // A single append is accepted whatever its size, because without pending appends nothing would trigger a retry.
         if queued > 0 && queued.saturating_add(bytes) > self.unwritten_max {
@@ -210,6 +210,6 @@ mod tests {
         // It reports no blocks. Nothing is written to it.
         let shared = Shared::new(Path::new("/proc"), 1 << 20, 1 << 20);
         assert_eq!(shared.ask_device(), None);
-        assert!(shared.take_room(100).is_ok());
+        assert!(shared.take_space(100).is_ok());
     }
 }

@@ -35,15 +35,15 @@ const MADE: &str = "made";
 pub const REMOVED_PER_BATCH: usize = 4096;
 
 const LOG_BYTES: usize = 20;
-const PLACE_BYTES: usize = LOG_BYTES + 4;
+const INSTANCE_BYTES: usize = LOG_BYTES + 4;
 const RECORD_BYTES: usize = 25;
 const HEAD_BYTES: usize = 36;
 /// Size of a run without its bytes: two keys and a head.
-pub const RUN_OVERHEAD_BYTES: u64 = 2 * (PLACE_BYTES as u64 + 8) + HEAD_BYTES as u64;
+pub const RUN_OVERHEAD_BYTES: u64 = 2 * (INSTANCE_BYTES as u64 + 8) + HEAD_BYTES as u64;
 
 /// Identifies the runs and values of a log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct LogInstance {
     pub log: LogId,
     /// Distinguishes logs that had the same id: greater than the life of the quarantined data.
     pub life: u32,
@@ -107,22 +107,22 @@ fn log_of(key: &[u8]) -> Option<LogId> {
     Some(LogId { topic: TopicId(number(key, 0)?), partition: partition as i32 })
 }
 
-fn place_key(place: Place) -> [u8; PLACE_BYTES] {
-    let mut key = [0; PLACE_BYTES];
-    key[..LOG_BYTES].copy_from_slice(&log_key(place.log));
-    key[LOG_BYTES..].copy_from_slice(&place.life.to_be_bytes());
+fn instance_key(instance: LogInstance) -> [u8; INSTANCE_BYTES] {
+    let mut key = [0; INSTANCE_BYTES];
+    key[..LOG_BYTES].copy_from_slice(&log_key(instance.log));
+    key[LOG_BYTES..].copy_from_slice(&instance.life.to_be_bytes());
     key
 }
 
-fn run_key(place: Place, base: Offset) -> [u8; PLACE_BYTES + 8] {
-    let mut key = [0; PLACE_BYTES + 8];
-    key[..PLACE_BYTES].copy_from_slice(&place_key(place));
-    key[PLACE_BYTES..].copy_from_slice(&(base.0 as u64).to_be_bytes());
+fn run_key(instance: LogInstance, base: Offset) -> [u8; INSTANCE_BYTES + 8] {
+    let mut key = [0; INSTANCE_BYTES + 8];
+    key[..INSTANCE_BYTES].copy_from_slice(&instance_key(instance));
+    key[INSTANCE_BYTES..].copy_from_slice(&(base.0 as u64).to_be_bytes());
     key
 }
 
-fn value_key(place: Place, name: &str) -> Vec<u8> {
-    [&place_key(place)[..], name.as_bytes()].concat()
+fn value_key(instance: LogInstance, name: &str) -> Vec<u8> {
+    [&instance_key(instance)[..], name.as_bytes()].concat()
 }
 
 impl Record {
@@ -147,8 +147,8 @@ impl Record {
         })
     }
 
-    pub fn place(&self, log: LogId) -> Place {
-        Place { log, life: self.life }
+    pub fn instance(&self, log: LogId) -> LogInstance {
+        LogInstance { log, life: self.life }
     }
 }
 
@@ -166,7 +166,7 @@ impl Head {
 
     fn decode(key: &[u8], bytes: &[u8]) -> Option<(Self, u32)> {
         let head = Self {
-            base: Offset(u64::from_be_bytes(number(key, PLACE_BYTES)?) as i64),
+            base: Offset(u64::from_be_bytes(number(key, INSTANCE_BYTES)?) as i64),
             next: Offset(i64::from_be_bytes(number(bytes, 0)?)),
             after: Offset(i64::from_be_bytes(number(bytes, 8)?)),
             epoch: LeaderEpoch(i32::from_be_bytes(number(bytes, 16)?)),
@@ -265,21 +265,21 @@ impl Store {
     }
 
     /// Returns the heads of a log's runs in order, with the lengths of their bytes.
-    pub fn heads(&self, place: Place) -> impl Iterator<Item = Result<(Head, u32), StoreError>> + use<> {
-        let log = place.log;
-        self.heads.prefix(place_key(place)).map(move |entry| {
+    pub fn heads(&self, instance: LogInstance) -> impl Iterator<Item = Result<(Head, u32), StoreError>> + use<> {
+        let log = instance.log;
+        self.heads.prefix(instance_key(instance)).map(move |entry| {
             let (key, value) = entry.into_inner()?;
             Head::decode(&key, &value).ok_or_else(|| StoreError(format!("a head of log {log} is damaged")))
         })
     }
 
     /// Returns a run's bytes, or `None` if it does not exist.
-    pub fn body(&self, place: Place, base: Offset) -> Result<Option<Slice>, StoreError> {
-        Ok(self.bodies.get(run_key(place, base))?)
+    pub fn body(&self, instance: LogInstance, base: Offset) -> Result<Option<Slice>, StoreError> {
+        Ok(self.bodies.get(run_key(instance, base))?)
     }
 
-    pub fn value(&self, place: Place, name: &str) -> Result<Option<Slice>, StoreError> {
-        Ok(self.values.get(value_key(place, name))?)
+    pub fn value(&self, instance: LogInstance, name: &str) -> Result<Option<Slice>, StoreError> {
+        Ok(self.values.get(value_key(instance, name))?)
     }
 
     /// Quarantines a log, and replaces its earlier quarantined data.
@@ -294,7 +294,7 @@ impl Store {
     /// Removes the quarantined data of a log.
     pub fn remove_aside(&self, log: LogId) -> Result<(), StoreError> {
         let Some(record) = Self::record_in(&self.aside, log)? else { return Ok(()) };
-        let mut changes = self.removed(record.place(log))?;
+        let mut changes = self.removed(record.instance(log))?;
         changes.batch.remove(&self.aside, log_key(log));
         changes.commit(true)
     }
@@ -310,32 +310,32 @@ impl Store {
     /// Removes the rest of a log that is marked as deleted, and its quarantined data.
     pub fn finish_deleting(&self, log: LogId, record: Record) -> Result<(), StoreError> {
         self.remove_aside(log)?;
-        let mut changes = self.removed(record.place(log))?;
+        let mut changes = self.removed(record.instance(log))?;
         changes.batch.remove(&self.logs, log_key(log));
         changes.commit(true)
     }
 
     /// Removes all runs of a log. The returned changes remove its values. Works with keys only, so it does not matter
     /// whether the heads are readable.
-    fn removed(&self, place: Place) -> Result<Changes<'_>, StoreError> {
+    fn removed(&self, instance: LogInstance) -> Result<Changes<'_>, StoreError> {
         let mut bases = Vec::new();
-        for entry in self.heads.prefix(place_key(place)) {
-            let base = number(&entry.key()?, PLACE_BYTES).map(u64::from_be_bytes);
+        for entry in self.heads.prefix(instance_key(instance)) {
+            let base = number(&entry.key()?, INSTANCE_BYTES).map(u64::from_be_bytes);
             bases.extend(base.map(|base| Offset(base as i64)));
         }
-        self.remove_runs(place, &bases)?;
+        self.remove_runs(instance, &bases)?;
         let mut changes = self.changes();
-        for entry in self.values.prefix(place_key(place)) {
+        for entry in self.values.prefix(instance_key(instance)) {
             changes.batch.remove(&self.values, entry.key()?);
         }
         Ok(changes)
     }
 
     /// Removes runs in several batches, without a sync.
-    pub fn remove_runs(&self, place: Place, bases: &[Offset]) -> Result<(), StoreError> {
+    pub fn remove_runs(&self, instance: LogInstance, bases: &[Offset]) -> Result<(), StoreError> {
         for some in bases.chunks(REMOVED_PER_BATCH) {
             let mut changes = self.changes();
-            some.iter().for_each(|base| changes.remove_run(place, *base));
+            some.iter().for_each(|base| changes.remove_run(instance, *base));
             changes.commit(false)?;
         }
         Ok(())
@@ -347,20 +347,20 @@ impl Changes<'_> {
         self.batch.insert(&self.store.logs, log_key(log), record.encode());
     }
 
-    pub fn run(&mut self, place: Place, head: &Head, body: Vec<u8>) {
-        let key = run_key(place, head.base);
+    pub fn run(&mut self, instance: LogInstance, head: &Head, body: Vec<u8>) {
+        let key = run_key(instance, head.base);
         self.batch.insert(&self.store.heads, key, head.encode(body.len() as u32));
         self.batch.insert(&self.store.bodies, key, body);
     }
 
-    pub fn remove_run(&mut self, place: Place, base: Offset) {
-        let key = run_key(place, base);
+    pub fn remove_run(&mut self, instance: LogInstance, base: Offset) {
+        let key = run_key(instance, base);
         self.batch.remove(&self.store.heads, key);
         self.batch.remove(&self.store.bodies, key);
     }
 
-    pub fn value(&mut self, place: Place, name: &str, value: Option<&[u8]>) {
-        let key = value_key(place, name);
+    pub fn value(&mut self, instance: LogInstance, name: &str, value: Option<&[u8]>) {
+        let key = value_key(instance, name);
         match value {
             Some(value) => self.batch.insert(&self.store.values, key, value),
             None => self.batch.remove(&self.store.values, key),
@@ -384,16 +384,16 @@ mod tests {
     #[test]
     fn keys_sort_like_logs_and_offsets_and_records_are_decoded_unchanged() {
         let log = |topic, partition| LogId { topic: TopicId([topic; 16]), partition };
-        let place = |topic, partition, life| Place { log: log(topic, partition), life };
+        let instance = |topic, partition, life| LogInstance { log: log(topic, partition), life };
         let order = [
-            (place(0, -1, 0), 5),
-            (place(0, 0, 0), 0),
-            (place(0, 0, 0), 1 << 40),
-            (place(0, 0, 1), 0),
-            (place(0, 256, 0), 0),
-            (place(1, 0, 0), 0),
+            (instance(0, -1, 0), 5),
+            (instance(0, 0, 0), 0),
+            (instance(0, 0, 0), 1 << 40),
+            (instance(0, 0, 1), 0),
+            (instance(0, 256, 0), 0),
+            (instance(1, 0, 0), 0),
         ];
-        let keys: Vec<_> = order.iter().map(|(place, base)| run_key(*place, Offset(*base))).collect();
+        let keys: Vec<_> = order.iter().map(|(instance, base)| run_key(*instance, Offset(*base))).collect();
         assert!(keys.is_sorted());
         assert_eq!(log_of(&keys[0]), Some(order[0].0.log));
         let record = Record {
@@ -414,7 +414,7 @@ mod tests {
             max_timestamp: Timestamp::NONE,
             crc: 0xdead_beef,
         };
-        assert_eq!(Head::decode(&run_key(place(0, 0, 0), head.base), &head.encode(77)), Some((head, 77)));
-        assert_eq!(Head::decode(&run_key(place(0, 0, 0), head.base), &[0; HEAD_BYTES - 1]), None);
+        assert_eq!(Head::decode(&run_key(instance(0, 0, 0), head.base), &head.encode(77)), Some((head, 77)));
+        assert_eq!(Head::decode(&run_key(instance(0, 0, 0), head.base), &[0; HEAD_BYTES - 1]), None);
     }
 }

@@ -135,7 +135,7 @@ fn timed(call: impl Fn()) -> Duration {
 fn median(mut of: Vec<f64>) -> (f64, f64, f64) {
     of.sort_unstable_by(f64::total_cmp);
     let (half, far) = (of.len() as f64 / 2.0, 0.98 * (of.len() as f64).sqrt());
-    let at = |place: f64| of[(place.max(0.0) as usize).min(of.len() - 1)];
+    let at = |index: f64| of[(index.max(0.0) as usize).min(of.len() - 1)];
     (at(half), at(half - far), at(half + far))
 }
 
@@ -147,9 +147,9 @@ fn compared(rounds: impl Iterator<Item = (f64, f64)> + Clone) -> String {
 }
 
 fn main() {
-    let place = tempfile::tempdir().expect("a directory");
+    let scratch = tempfile::tempdir().expect("a directory");
     let library = chronik_kit::built::plugin("segment");
-    let at = |name: &str| place.path().join(name);
+    let at = |name: &str| scratch.path().join(name);
     let built_in = |name: &str| SegmentEngine::start(at(name), SegmentOptions::default()).expect("it starts");
     let plugin = PluginEngine::start(PluginOptions::new(library, at("plug-in"))).expect("it starts");
     let sides = [Side::over(built_in("built-in")), Side::over(built_in("again")), Side::over(plugin)];

@@ -199,8 +199,8 @@ impl Shared {
         if status != abi::OK {
             return Err(error(id, doing, status, &result));
         }
-        let place = if result.text_len == 0 { "it does not say where".to_owned() } else { validate::text(&result) };
-        tracing::warn!(log = %id, plugin, place, "the storage plug-in has set a log aside");
+        let location = if result.text_len == 0 { "it does not say where".to_owned() } else { validate::text(&result) };
+        tracing::warn!(log = %id, plugin, location, "the storage plug-in has set a log aside");
         Ok(())
     }
 

@@ -215,7 +215,7 @@ impl Server {
                 return answer;
             };
             if rejected.why != Refused::Busy {
-                let code = if rejected.why == Refused::Full { Code::NoRoom } else { Code::Failed };
+                let code = if rejected.why == Refused::Full { Code::NoSpace } else { Code::Failed };
                 let why = Failure::new(code, format!("its engine has refused an append: {}", rejected.why));
                 return Some(Err(progress.refused.insert(why).clone()));
             }

@@ -15,14 +15,12 @@ type Types = BTreeMap<String, BTreeSet<String>>;
 const RELEASED: &str = "tests/described/released.txt";
 
 /// One line for each type or member that `types` has and `others` lacks.
-fn only_in(place: &str, types: &Types, others: &Types) -> String {
+fn only_in(side: &str, types: &Types, others: &Types) -> String {
     let mut lines = Vec::new();
     for (key, members) in types {
         match others.get(key) {
-            None => lines.push(format!("only in {place}: {key}\n")),
-            Some(others) => {
-                lines.extend(members.difference(others).map(|it| format!("only in {place}: {key}: {it}\n")))
-            }
+            None => lines.push(format!("only in {side}: {key}\n")),
+            Some(others) => lines.extend(members.difference(others).map(|it| format!("only in {side}: {key}: {it}\n"))),
         }
     }
     lines.concat()

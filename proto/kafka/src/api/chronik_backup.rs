@@ -18,7 +18,7 @@ message! {
     /// The records of the cluster's metadata. They contain the hashes of passwords.
     metadata: Secret [since(0)];
     /// The history and the position of that metadata.
-    mark: Bytes [since(0).tag(0)];
+    metadata_position: Bytes [since(0).tag(0)];
     /// No node has later metadata: this broker runs alone, or is the controller.
     is_latest: bool [since(0).tag(1)];
 }

@@ -40,10 +40,10 @@ pub fn check(types: &[Type], first: Id) -> Result<(), SchemaError> {
             if is_word || search.fits(&json::parse(default)?, field.of_type) {
                 continue;
             }
-            let place = format!("field {} of {}", excerpt(&field.name), excerpt(owner.name()));
+            let path = format!("field {} of {}", excerpt(&field.name), excerpt(owner.name()));
             if search.steps > COMPARISON_STEPS_MAX {
                 return Err(SchemaError::TooLarge(format!(
-                    "{place}: checking the defaults takes more than {COMPARISON_STEPS_MAX} steps; use smaller defaults"
+                    "{path}: checking the defaults takes more than {COMPARISON_STEPS_MAX} steps; use smaller defaults"
                 )));
             }
             let remedy = if &**default == "null" {
@@ -52,7 +52,7 @@ pub fn check(types: &[Type], first: Id) -> Result<(), SchemaError> {
                 "change the type"
             };
             return Err(SchemaError::Invalid(format!(
-                "{place}: the default {} is not a value of the type {}; change the default, or {remedy}",
+                "{path}: the default {} is not a value of the type {}; change the default, or {remedy}",
                 excerpt(default),
                 of_type.describe(types)
             )));

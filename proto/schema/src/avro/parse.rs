@@ -77,7 +77,7 @@ struct Parser {
 
 /// A schema path in a text.
 #[derive(Clone, Copy, Default)]
-struct Place<'a> {
+struct SchemaPath<'a> {
     namespace: &'a str,
     /// The full name of the innermost named type, or empty.
     owner: &'a str,
@@ -85,7 +85,7 @@ struct Place<'a> {
     depth: usize,
 }
 
-impl Place<'_> {
+impl SchemaPath<'_> {
     fn message(&self, cause: &str) -> String {
         match self.field {
             Some(field) => format!("field {} of {}: {cause}", excerpt(field), excerpt(self.owner)),
@@ -129,12 +129,12 @@ impl Parser {
     fn text(&mut self, text: &str) -> Result<Id, SchemaError> {
         let value = json::parse_with(text, Options { comments: true, ..Options::default() })?;
         self.used_early.clear();
-        let root = self.any(&value, Place::default())?;
-        for (id, place) in &self.used_early {
+        let root = self.any(&value, SchemaPath::default())?;
+        for (id, path) in &self.used_early {
             let name = self.types[*id].name();
             if self.defined(name).is_none() {
                 return Err(SchemaError::Invalid(format!(
-                    "{place}the type \"{}\" is not defined; correct the name, define the type, or add a reference to its \
+                    "{path}the type \"{}\" is not defined; correct the name, define the type, or add a reference to its \
                      schema. The primitive types are null, boolean, int, long, float, double, bytes and string",
                     excerpt(name)
                 )));
@@ -143,45 +143,45 @@ impl Parser {
         Ok(root)
     }
 
-    fn any(&mut self, value: &Value, place: Place<'_>) -> Result<Id, SchemaError> {
+    fn any(&mut self, value: &Value, path: SchemaPath<'_>) -> Result<Id, SchemaError> {
         match value {
-            Value::String(name) => self.by_name(name, place),
-            Value::Array(branches) => self.union(branches, place),
-            Value::Object(object) => self.object(object, place),
-            other => Err(place
+            Value::String(name) => self.by_name(name, path),
+            Value::Array(branches) => self.union(branches, path),
+            Value::Object(object) => self.object(object, path),
+            other => Err(path
                 .invalid(&format!("a type is a name in quotes, an object or an array, but this is {}", other.kind()))),
         }
     }
 
-    fn by_name(&mut self, written: &str, place: Place<'_>) -> Result<Id, SchemaError> {
+    fn by_name(&mut self, written: &str, path: SchemaPath<'_>) -> Result<Id, SchemaError> {
         if let Some(id) = primitive(written) {
             return Ok(id);
         }
-        let name = self.name(written, place.namespace)?;
+        let name = self.name(written, path.namespace)?;
         if written.starts_with('.') {
-            self.note(place, &format!("the name \"{}\" begins with a dot; remove the dot", excerpt(written)));
+            self.record_flaw(path, &format!("the name \"{}\" begins with a dot; remove the dot", excerpt(written)));
         }
         let begun = || self.names.get(name.full()).map(|&(id, _)| id);
         if let Some(id) = self.defined(name.full()).or_else(|| self.defined(written)).or_else(begun) {
             return Ok(id);
         }
-        let (id, place) = (self.reserve(name), place.message(""));
-        self.count(place.len())?;
-        self.used_early.push((id, place));
+        let (id, path) = (self.reserve(name), path.message(""));
+        self.count(path.len())?;
+        self.used_early.push((id, path));
         Ok(id)
     }
 
-    fn union(&mut self, values: &[Value], place: Place<'_>) -> Result<Id, SchemaError> {
+    fn union(&mut self, values: &[Value], path: SchemaPath<'_>) -> Result<Id, SchemaError> {
         let mut branches = Vec::with_capacity(values.len());
         for value in values {
             if value.as_array().is_some() {
-                return Err(place.invalid("a union contains a union; list all branches in one array"));
+                return Err(path.invalid("a union contains a union; list all branches in one array"));
             }
-            branches.push(self.any(value, place)?);
+            branches.push(self.any(value, path)?);
         }
         let by_name =
             Index::new(branches.len(), &|position| self.types[branches[position]].name()).map_err(|name| {
-                place.invalid(&format!(
+                path.invalid(&format!(
                     "a union has two branches of the type {}; remove one, or put it in a record",
                     excerpt(name)
                 ))
@@ -189,18 +189,18 @@ impl Parser {
         Ok(self.add(Type::plain(Kind::Union(Union { branches: branches.into(), by_name }))))
     }
 
-    fn object(&mut self, object: &Object, place: Place<'_>) -> Result<Id, SchemaError> {
+    fn object(&mut self, object: &Object, path: SchemaPath<'_>) -> Result<Id, SchemaError> {
         let Some(kind) = object.get("type").and_then(Value::as_str) else {
-            return Err(place.needs(object, "an object that describes a type", "type", "a name such as \"record\""));
+            return Err(path.needs(object, "an object that describes a type", "type", "a name such as \"record\""));
         };
-        let inner = |key| object.get(key).ok_or_else(|| place.needs(object, &format!("the {kind}"), key, "a type"));
+        let inner = |key| object.get(key).ok_or_else(|| path.needs(object, &format!("the {kind}"), key, "a type"));
         let kind = match kind {
-            "record" | "error" | "enum" | "fixed" => return self.named(object, kind, place),
-            "array" => Kind::Array(self.any(inner("items")?, place.deeper()?)?),
-            "map" => Kind::Map(self.any(inner("values")?, place.deeper()?)?),
+            "record" | "error" | "enum" | "fixed" => return self.named(object, kind, path),
+            "array" => Kind::Array(self.any(inner("items")?, path.deeper()?)?),
+            "map" => Kind::Map(self.any(inner("values")?, path.deeper()?)?),
             name => match PRIMITIVES.into_iter().find(|kind| kind.name() == name) {
                 Some(kind) => kind,
-                None => return self.name_in_object(name, place),
+                None => return self.name_in_object(name, path),
             },
         };
         let (logical, properties) = (Logical::of(&kind, object), properties(object, TYPE_KEYS));
@@ -208,11 +208,11 @@ impl Parser {
     }
 
     /// `{"type": "Name"}`, which Java accepts up to release 1.11 and since 1.12.1.
-    fn name_in_object(&mut self, name: &str, place: Place<'_>) -> Result<Id, SchemaError> {
+    fn name_in_object(&mut self, name: &str, path: SchemaPath<'_>) -> Result<Id, SchemaError> {
         let shown = excerpt(name);
-        let id = self.by_name(name, place)?;
+        let id = self.by_name(name, path)?;
         if self.names.get(self.types[id].name()).is_some_and(|&(_, progress)| progress == Progress::Used) {
-            return Err(place.invalid(&format!(
+            return Err(path.invalid(&format!(
                 "\"{shown}\" is not a type of Avro; use record, enum, array, map, fixed or a primitive type. For a JSON \
                  Schema, set the schema's type to JSON"
             )));
@@ -220,7 +220,7 @@ impl Parser {
         Ok(id)
     }
 
-    fn named(&mut self, object: &Object, kind: &str, outer: Place<'_>) -> Result<Id, SchemaError> {
+    fn named(&mut self, object: &Object, kind: &str, outer: SchemaPath<'_>) -> Result<Id, SchemaError> {
         let Some(written) = object.get("name").and_then(Value::as_str) else {
             return Err(outer.needs(object, &format!("the {kind}"), "name", "a string"));
         };
@@ -230,10 +230,10 @@ impl Parser {
                 outer.invalid(&format!("the {kind} cannot have the name \"{}\"; choose another", excerpt(written)))
             );
         }
-        let place = Place { namespace: name.namespace(), owner: name.full(), field: None, depth: outer.depth };
-        name.full().split('.').for_each(|part| self.check_name(part, place));
+        let path = SchemaPath { namespace: name.namespace(), owner: name.full(), field: None, depth: outer.depth };
+        name.full().split('.').for_each(|part| self.check_name(part, path));
         let redefined =
-            || place.invalid("it has two different definitions; rename one, or use the name alone the second time");
+            || path.invalid("it has two different definitions; rename one, or use the name alone the second time");
         let (id, progress) = match self.names.get(name.full()) {
             Some((_, Progress::Begun)) => return Err(redefined()),
             Some(&known) => known,
@@ -243,11 +243,11 @@ impl Parser {
             self.names.insert(name.full().into(), (id, Progress::Begun));
         }
         let kind = match kind {
-            "enum" => Kind::Enum(self.symbols(object, place)?),
-            "fixed" => Kind::Fixed(size(object, place)?),
-            _ => Kind::Record(self.record(object, kind == "error", place.deeper()?)?),
+            "enum" => Kind::Enum(self.symbols(object, path)?),
+            "fixed" => Kind::Fixed(size(object, path)?),
+            _ => Kind::Record(self.record(object, kind == "error", path.deeper()?)?),
         };
-        let named = Named { name: name.clone(), doc: doc(object), aliases: self.type_aliases(object, place)? };
+        let named = Named { name: name.clone(), doc: doc(object), aliases: self.type_aliases(object, path)? };
         let properties = properties(object, if matches!(kind, Kind::Enum(_)) { ENUM_KEYS } else { TYPE_KEYS });
         let defined = Type { logical: Logical::of(&kind, object), kind, named: Some(Box::new(named)), properties };
         if progress == Progress::Defined {
@@ -258,14 +258,14 @@ impl Parser {
         Ok(id)
     }
 
-    fn type_aliases(&mut self, object: &Object, place: Place<'_>) -> Result<Box<[Alias]>, SchemaError> {
+    fn type_aliases(&mut self, object: &Object, path: SchemaPath<'_>) -> Result<Box<[Alias]>, SchemaError> {
         let mut aliases: Vec<Alias> = Vec::new();
         let mut positions: HashMap<Box<str>, usize> = HashMap::new();
-        for written in place.aliases(object)? {
+        for written in path.aliases(object)? {
             let undotted = written.strip_prefix('.').filter(|rest| !rest.contains('.'));
-            let name = self.name(undotted.unwrap_or(written), place.namespace)?;
-            self.check_name(name.short(), place);
-            let is_ignored = undotted.is_some() && !place.namespace.is_empty();
+            let name = self.name(undotted.unwrap_or(written), path.namespace)?;
+            self.check_name(name.short(), path);
+            let is_ignored = undotted.is_some() && !path.namespace.is_empty();
             let position = *positions.entry(name.full().into()).or_insert(aliases.len());
             match aliases.get_mut(position) {
                 Some(earlier) => earlier.is_ignored &= is_ignored,
@@ -275,34 +275,34 @@ impl Parser {
         Ok(aliases.into())
     }
 
-    fn record(&mut self, object: &Object, is_error: bool, place: Place<'_>) -> Result<Record, SchemaError> {
+    fn record(&mut self, object: &Object, is_error: bool, path: SchemaPath<'_>) -> Result<Record, SchemaError> {
         let Some(values) = object.get("fields").and_then(Value::as_array) else {
-            return Err(place.needs(object, "a record", "fields", "an array"));
+            return Err(path.needs(object, "a record", "fields", "an array"));
         };
         let mut fields = Vec::with_capacity(values.len());
         for value in values {
             let not_a_field =
-                || place.invalid(&format!("a field is an object with a name and a type, but one is {}", value.kind()));
-            fields.push(self.field(value.as_object().ok_or_else(not_a_field)?, place)?);
+                || path.invalid(&format!("a field is an object with a name and a type, but one is {}", value.kind()));
+            fields.push(self.field(value.as_object().ok_or_else(not_a_field)?, path)?);
         }
         let by_name = Index::new(fields.len(), &|position| &fields[position].name)
-            .map_err(|name| place.invalid(&format!("two fields have the name \"{}\"; rename one", excerpt(name))))?;
+            .map_err(|name| path.invalid(&format!("two fields have the name \"{}\"; rename one", excerpt(name))))?;
         Ok(Record { fields: fields.into(), by_name, is_error })
     }
 
-    fn field(&mut self, object: &Object, place: Place<'_>) -> Result<Field, SchemaError> {
+    fn field(&mut self, object: &Object, path: SchemaPath<'_>) -> Result<Field, SchemaError> {
         let name = object.get("name").and_then(Value::as_str);
-        let name = name.ok_or_else(|| place.needs(object, "each field", "name", "a string"))?;
-        self.check_name(name, place);
-        let place = Place { field: Some(name), ..place };
-        let of_type = object.get("type").ok_or_else(|| place.needs(object, "a field", "type", "a type"))?;
-        let of_type = self.any(of_type, place)?;
+        let name = name.ok_or_else(|| path.needs(object, "each field", "name", "a string"))?;
+        self.check_name(name, path);
+        let path = SchemaPath { field: Some(name), ..path };
+        let of_type = object.get("type").ok_or_else(|| path.needs(object, "a field", "type", "a type"))?;
+        let of_type = self.any(of_type, path)?;
         let order = match object.get("order").map(|order| order.as_str().unwrap_or_default().to_lowercase()).as_deref()
         {
             None | Some("ascending") => None,
             Some("descending") => Some("descending"),
             Some("ignore") => Some("ignore"),
-            Some(_) => return Err(place.needs(object, "a sorted field", "order", "ascending, descending or ignore")),
+            Some(_) => return Err(path.needs(object, "a sorted field", "order", "ascending, descending or ignore")),
         };
         Ok(Field {
             name: name.into(),
@@ -310,20 +310,20 @@ impl Parser {
             doc: doc(object),
             default: object.get("default").map(|value| defaults::printed(value, &self.types[of_type].kind).into()),
             order,
-            aliases: place.aliases(object)?.into_iter().map(Box::from).collect(),
+            aliases: path.aliases(object)?.into_iter().map(Box::from).collect(),
             properties: properties(object, FIELD_KEYS),
         })
     }
 
-    fn symbols(&mut self, object: &Object, place: Place<'_>) -> Result<Enum, SchemaError> {
-        let symbols = place.strings(object, "an enum", "symbols")?;
-        symbols.iter().for_each(|symbol| self.check_name(symbol, place));
+    fn symbols(&mut self, object: &Object, path: SchemaPath<'_>) -> Result<Enum, SchemaError> {
+        let symbols = path.strings(object, "an enum", "symbols")?;
+        symbols.iter().for_each(|symbol| self.check_name(symbol, path));
         let by_name = Index::new(symbols.len(), &|position| symbols[position])
-            .map_err(|symbol| place.invalid(&format!("the symbol \"{}\" occurs twice; remove one", excerpt(symbol))))?;
+            .map_err(|symbol| path.invalid(&format!("the symbol \"{}\" occurs twice; remove one", excerpt(symbol))))?;
         let mut parsed = Enum { symbols: symbols.into_iter().map(Box::from).collect(), by_name, default: None };
         if let Some(default) = object.get("default").and_then(Value::as_str) {
             let unknown =
-                || place.invalid(&format!("the default \"{}\" is not a symbol; choose one of them", excerpt(default)));
+                || path.invalid(&format!("the default \"{}\" is not a symbol; choose one of them", excerpt(default)));
             parsed.default = Some(parsed.position(default).ok_or_else(unknown)?);
         }
         Ok(parsed)
@@ -387,15 +387,15 @@ impl Parser {
         )))
     }
 
-    fn check_name(&mut self, name: &str, place: Place<'_>) {
+    fn check_name(&mut self, name: &str, path: SchemaPath<'_>) {
         if self.flaw.is_none() && !names::is_valid(name) {
             let rule = "begin it with a letter or _, and use only letters, digits and _";
-            self.note(place, &format!("\"{}\" is not a valid name; {rule}", excerpt(name)));
+            self.record_flaw(path, &format!("\"{}\" is not a valid name; {rule}", excerpt(name)));
         }
     }
 
-    fn note(&mut self, place: Place<'_>, flaw: &str) {
-        self.flaw.get_or_insert_with(|| place.message(flaw));
+    fn record_flaw(&mut self, path: SchemaPath<'_>, flaw: &str) {
+        self.flaw.get_or_insert_with(|| path.message(flaw));
     }
 }
 
@@ -408,10 +408,10 @@ fn doc(object: &Object) -> Option<Box<str>> {
     object.get("doc")?.as_str().map(Box::from)
 }
 
-fn size(object: &Object, place: Place<'_>) -> Result<usize, SchemaError> {
+fn size(object: &Object, path: SchemaPath<'_>) -> Result<usize, SchemaError> {
     match object.get("size").and_then(|size| size.as_number()?.as_u64()) {
         Some(size @ ..=FIXED_BYTES_MAX) => Ok(size as usize),
-        _ => Err(place.needs(object, "a fixed type", "size", &format!("a whole number from 0 to {FIXED_BYTES_MAX}"))),
+        _ => Err(path.needs(object, "a fixed type", "size", &format!("a whole number from 0 to {FIXED_BYTES_MAX}"))),
     }
 }
 

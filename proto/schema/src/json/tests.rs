@@ -26,7 +26,7 @@ fn keys_are_sorted_by_their_utf16_units() {
 }
 
 #[test]
-fn a_repeated_key_keeps_its_first_place_and_its_last_value() {
+fn a_repeated_key_keeps_its_first_position_and_its_last_value() {
     assert_eq!(parse(r#"{"a":1,"b":2,"a":3,"c":4,"a":5}"#).unwrap().to_string(), r#"{"a":5,"b":2,"c":4}"#);
     let members: Vec<String> = (0..100).map(|index| format!("\"k{}\":{index}", index % 40)).collect();
     let large = parse(&format!("{{{}}}", members.join(","))).unwrap();
@@ -42,7 +42,7 @@ fn escapes_are_read_and_only_the_necessary_ones_are_written() {
 }
 
 #[test]
-fn what_is_not_json_is_refused_with_its_place() {
+fn what_is_not_json_is_refused_with_its_position() {
     let texts = [
         "",
         "[1,]",

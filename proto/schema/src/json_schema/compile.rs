@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::ptr;
 
-use super::documents::{Documents, Draft, Place, check_memory, dynamic_anchor};
+use super::documents::{Documents, Draft, SchemaPath, check_memory, dynamic_anchor};
 use super::model::{
     ANY, Alternatives, Applied, ArrayRules, Bound, Contains, Counts, Graph, NEVER, Node, NodeId, NumberRules,
     ObjectRules, ResourceId, StringRules, Types,
@@ -54,8 +54,8 @@ pub fn compile(root: &Value, references: &[Source<'_>]) -> Result<Compiled> {
         flaw: None,
     };
     let root = compiler.node_of(compiler.documents.root())?;
-    while let Some((id, place)) = compiler.waiting.pop() {
-        compiler.nodes[id] = compiler.node(place)?;
+    while let Some((id, path)) = compiler.waiting.pop() {
+        compiler.nodes[id] = compiler.node(path)?;
     }
     let Compiler { mut nodes, dynamic_anchors, patterns, rules_bytes, flaw, .. } = compiler;
     nodes.shrink_to_fit();
@@ -93,7 +93,7 @@ struct Compiler<'a> {
     documents: Documents<'a>,
     nodes: Vec<Node>,
     ids: HashMap<*const Value, NodeId>,
-    waiting: Vec<(NodeId, Place<'a>)>,
+    waiting: Vec<(NodeId, SchemaPath<'a>)>,
     /// The index in `dynamic_anchors` for each name.
     dynamic_names: HashMap<&'a str, usize>,
     dynamic_anchors: Vec<Vec<(ResourceId, NodeId)>>,
@@ -103,15 +103,15 @@ struct Compiler<'a> {
 }
 
 impl<'a> Compiler<'a> {
-    fn node_of(&mut self, place: Place<'a>) -> Result<NodeId> {
-        match place.value {
+    fn node_of(&mut self, path: SchemaPath<'a>) -> Result<NodeId> {
+        match path.value {
             Value::Bool(false) => return Ok(NEVER),
             Value::Bool(true) => return Ok(ANY),
             Value::Object(schema) if schema.is_empty() => return Ok(ANY),
             Value::Object(_) => {}
-            _ => return Err(self.wrong(place, "a schema: an object, true or false")),
+            _ => return Err(self.wrong(path, "a schema: an object, true or false")),
         }
-        if let Some(&id) = self.ids.get(&ptr::from_ref(place.value)) {
+        if let Some(&id) = self.ids.get(&ptr::from_ref(path.value)) {
             return Ok(id);
         }
         if self.ids.len() == SUBSCHEMAS_MAX {
@@ -121,12 +121,12 @@ impl<'a> Compiler<'a> {
         }
         let id = self.nodes.len();
         self.nodes.push(Node::default());
-        self.ids.insert(place.value, id);
-        self.waiting.push((id, place));
+        self.ids.insert(path.value, id);
+        self.waiting.push((id, path));
         Ok(id)
     }
 
-    fn node(&mut self, at: Place<'a>) -> Result<Node> {
+    fn node(&mut self, at: SchemaPath<'a>) -> Result<Node> {
         let has_default = at.value.get("default").is_some();
         let mut node = Node { resource: at.resource, has_default, ..Node::default() };
         if let Some(target) = self.reference(at, "$ref", Draft::V4)? {
@@ -149,9 +149,9 @@ impl<'a> Compiler<'a> {
     /// The rules for one type, if there are any and the schema allows that type.
     fn rules<T: Default + PartialEq>(
         &mut self,
-        at: Place<'a>,
+        at: SchemaPath<'a>,
         is_allowed: bool,
-        compile: fn(&mut Self, Place<'a>) -> Result<T>,
+        compile: fn(&mut Self, SchemaPath<'a>) -> Result<T>,
     ) -> Result<Option<Box<T>>> {
         // Each error searches the document for its path, so only the first is made.
         if !is_allowed && self.flaw.is_some() {
@@ -171,30 +171,30 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    fn types(&self, at: Place<'a>) -> Result<Types> {
-        let Some(place) = self.keyword(at, "type", Draft::V4) else { return Ok(Types::ALL) };
-        let names = place.value.as_array().unwrap_or(std::slice::from_ref(place.value));
+    fn types(&self, at: SchemaPath<'a>) -> Result<Types> {
+        let Some(path) = self.keyword(at, "type", Draft::V4) else { return Ok(Types::ALL) };
+        let names = path.value.as_array().unwrap_or(std::slice::from_ref(path.value));
         names.iter().try_fold(Types::NONE, |sum, name| match name.as_str().and_then(Types::from_name) {
             Some(types) => Ok(sum.or(types)),
-            None if name.as_str() == Some("record") => Err(self
-                .documents
-                .invalid(place, "is \"record\", which is a type of Avro; register the schema as AVRO")),
+            None if name.as_str() == Some("record") => {
+                Err(self.documents.invalid(path, "is \"record\", which is a type of Avro; register the schema as AVRO"))
+            }
             None => Err(self.wrong(
-                Place { value: name, ..place },
+                SchemaPath { value: name, ..path },
                 r#""null", "boolean", "object", "array", "number", "integer" or "string""#,
             )),
         })
     }
 
-    fn values(&mut self, at: Place<'a>) -> Result<Option<Vec<(String, Value)>>> {
+    fn values(&mut self, at: SchemaPath<'a>) -> Result<Option<Vec<(String, Value)>>> {
         let with_text = |value: &Value| {
             let mut text = String::new();
             value.write_canonical(&mut text);
             (text, value.clone())
         };
-        let constant = self.keyword(at, "const", Draft::V6).map(|place| with_text(place.value));
+        let constant = self.keyword(at, "const", Draft::V6).map(|path| with_text(path.value));
         let mut values = match self.keyword(at, "enum", Draft::V4) {
-            Some(place) => self.array(place)?.iter().map(with_text).collect(),
+            Some(path) => self.array(path)?.iter().map(with_text).collect(),
             None if constant.is_none() => return Ok(None),
             None => Vec::from_iter(constant.clone()),
         };
@@ -205,43 +205,43 @@ impl<'a> Compiler<'a> {
         Ok(Some(sorted(values)))
     }
 
-    fn numbers(&mut self, at: Place<'a>) -> Result<NumberRules> {
+    fn numbers(&mut self, at: SchemaPath<'a>) -> Result<NumberRules> {
         let mut rules = NumberRules::default();
         for (is_upper, inclusive, exclusive) in
             [(false, "minimum", "exclusiveMinimum"), (true, "maximum", "exclusiveMaximum")]
         {
             let mut is_exclusive = false;
             match self.keyword(at, exclusive, Draft::V4) {
-                Some(place) if self.documents.draft(at) == Draft::V4 => is_exclusive = self.boolean(place)?,
-                Some(place) if place.value.as_bool().is_some() => {
-                    return Err(self.wrong(place, "a number, unless $schema names draft 4"));
+                Some(path) if self.documents.draft(at) == Draft::V4 => is_exclusive = self.boolean(path)?,
+                Some(path) if path.value.as_bool().is_some() => {
+                    return Err(self.wrong(path, "a number, unless $schema names draft 4"));
                 }
-                Some(place) => rules.bounds.push(Bound { limit: self.number(place)?, is_upper, is_exclusive: true }),
+                Some(path) => rules.bounds.push(Bound { limit: self.number(path)?, is_upper, is_exclusive: true }),
                 None => {}
             }
-            if let Some(place) = self.keyword(at, inclusive, Draft::V4) {
-                rules.bounds.push(Bound { limit: self.number(place)?, is_upper, is_exclusive });
+            if let Some(path) = self.keyword(at, inclusive, Draft::V4) {
+                rules.bounds.push(Bound { limit: self.number(path)?, is_upper, is_exclusive });
             }
         }
-        if let Some(place) = self.keyword(at, "multipleOf", Draft::V4) {
-            let divisor = self.number(place)?;
+        if let Some(path) = self.keyword(at, "multipleOf", Draft::V4) {
+            let divisor = self.number(path)?;
             if divisor.decimal().sign() <= 0 || divisor.decimal().is_multiple_of(divisor.decimal()).is_none() {
-                return Err(self.wrong(place, &format!("above 0, with at most {} digits", Decimal::DIVISOR_DIGITS_MAX)));
+                return Err(self.wrong(path, &format!("above 0, with at most {} digits", Decimal::DIVISOR_DIGITS_MAX)));
             }
             rules.multiple_of = Some(divisor);
         }
         Ok(rules)
     }
 
-    fn strings(&mut self, at: Place<'a>) -> Result<StringRules> {
+    fn strings(&mut self, at: SchemaPath<'a>) -> Result<StringRules> {
         let pattern = match self.keyword(at, "pattern", Draft::V4) {
-            Some(place) => Some(self.pattern(place, self.string(place)?)?),
+            Some(path) => Some(self.pattern(path, self.string(path)?)?),
             None => None,
         };
         Ok(StringRules { length: self.counts(at, ["minLength", "maxLength"], Draft::V4, 0)?, pattern })
     }
 
-    fn arrays(&mut self, at: Place<'a>) -> Result<ArrayRules> {
+    fn arrays(&mut self, at: SchemaPath<'a>) -> Result<ArrayRules> {
         let has_prefix_items = self.documents.draft(at) >= Draft::V2020;
         let is_tuple = at.value.get("items").is_some_and(|items| items.as_array().is_some());
         let (prefix, rest) = match (has_prefix_items, is_tuple) {
@@ -256,7 +256,7 @@ impl<'a> Compiler<'a> {
         let contains = self.schema(at, "contains", Draft::V6)?;
         Ok(ArrayRules {
             count: self.counts(at, ["minItems", "maxItems"], Draft::V4, 0)?,
-            is_unique: self.keyword(at, "uniqueItems", Draft::V4).map_or(Ok(false), |place| self.boolean(place))?,
+            is_unique: self.keyword(at, "uniqueItems", Draft::V4).map_or(Ok(false), |path| self.boolean(path))?,
             prefix: prefix.unwrap_or_default(),
             rest: self.schema(at, rest, Draft::V4)?,
             contains: contains.map(|schema| Contains { schema, count, evaluates: has_prefix_items }),
@@ -264,40 +264,40 @@ impl<'a> Compiler<'a> {
         })
     }
 
-    fn objects(&mut self, at: Place<'a>) -> Result<ObjectRules> {
+    fn objects(&mut self, at: SchemaPath<'a>) -> Result<ObjectRules> {
         let mut rules = ObjectRules {
             count: self.counts(at, ["minProperties", "maxProperties"], Draft::V4, 0)?,
             additional: self.schema(at, "additionalProperties", Draft::V4)?,
             unevaluated: self.schema(at, "unevaluatedProperties", Draft::V2019)?,
             names: self.schema(at, "propertyNames", Draft::V6)?,
-            required: self.keyword(at, "required", Draft::V4).map_or(Ok(Vec::new()), |place| self.names(place))?,
+            required: self.keyword(at, "required", Draft::V4).map_or(Ok(Vec::new()), |path| self.names(path))?,
             ..ObjectRules::default()
         };
-        for (name, place) in self.members(at, "properties", Draft::V4)? {
-            rules.properties.push((name.to_owned(), self.node_of(place)?));
+        for (name, path) in self.members(at, "properties", Draft::V4)? {
+            rules.properties.push((name.to_owned(), self.node_of(path)?));
         }
-        for (source, place) in self.members(at, "patternProperties", Draft::V4)? {
-            rules.patterns.push((self.pattern(place, source)?, self.node_of(place)?));
+        for (source, path) in self.members(at, "patternProperties", Draft::V4)? {
+            rules.patterns.push((self.pattern(path, source)?, self.node_of(path)?));
         }
-        for (name, place) in self.members(at, "dependentRequired", Draft::V2019)? {
-            rules.dependent_names.push((name.to_owned(), self.names(place)?));
+        for (name, path) in self.members(at, "dependentRequired", Draft::V2019)? {
+            rules.dependent_names.push((name.to_owned(), self.names(path)?));
         }
-        for (name, place) in self.members(at, "dependentSchemas", Draft::V2019)? {
-            rules.dependent_schemas.push((name.to_owned(), self.node_of(place)?));
+        for (name, path) in self.members(at, "dependentSchemas", Draft::V2019)? {
+            rules.dependent_schemas.push((name.to_owned(), self.node_of(path)?));
         }
         // 2019-09 has replaced this keyword by the two above, and allows that it still works.
         if rules.dependent_names.is_empty() && rules.dependent_schemas.is_empty() {
-            for (name, place) in self.members(at, "dependencies", Draft::V4)? {
-                match place.value {
-                    Value::Array(_) => rules.dependent_names.push((name.to_owned(), self.names(place)?)),
-                    _ => rules.dependent_schemas.push((name.to_owned(), self.node_of(place)?)),
+            for (name, path) in self.members(at, "dependencies", Draft::V4)? {
+                match path.value {
+                    Value::Array(_) => rules.dependent_names.push((name.to_owned(), self.names(path)?)),
+                    _ => rules.dependent_schemas.push((name.to_owned(), self.node_of(path)?)),
                 }
             }
         }
         Ok(rules)
     }
 
-    fn add_applied(&mut self, at: Place<'a>, applied: &mut Vec<Applied>) -> Result<()> {
+    fn add_applied(&mut self, at: SchemaPath<'a>, applied: &mut Vec<Applied>) -> Result<()> {
         for (keyword, draft) in [("$recursiveRef", Draft::V2019), ("$dynamicRef", Draft::V2020)] {
             if self.documents.draft(at) == draft
                 && let Some(target) = self.reference(at, keyword, draft)?
@@ -326,16 +326,16 @@ impl<'a> Compiler<'a> {
     }
 
     /// A dynamic reference is an ordinary one, unless its target has the anchor and another resource has it too.
-    fn dynamic_reference(&mut self, place: Place<'a>, name: &'a str) -> Result<Applied> {
-        let target = self.node_of(place)?;
-        let has_anchor = dynamic_anchor(place.value, self.documents.draft(place)) == Some(name);
+    fn dynamic_reference(&mut self, path: SchemaPath<'a>, name: &'a str) -> Result<Applied> {
+        let target = self.node_of(path)?;
+        let has_anchor = dynamic_anchor(path.value, self.documents.draft(path)) == Some(name);
         if !has_anchor || self.documents.dynamic_anchors(name).len() < 2 {
             return Ok(Applied::Also(target));
         }
         if !self.dynamic_names.contains_key(name) {
             let mut anchors = Vec::new();
-            for place in self.documents.dynamic_anchors(name).to_vec() {
-                anchors.push((place.resource, self.node_of(place)?));
+            for path in self.documents.dynamic_anchors(name).to_vec() {
+                anchors.push((path.resource, self.node_of(path)?));
             }
             anchors.sort_unstable();
             self.dynamic_names.insert(name, self.dynamic_anchors.len());
@@ -344,10 +344,10 @@ impl<'a> Compiler<'a> {
         Ok(Applied::Dynamic { target, anchors: self.dynamic_names[name] })
     }
 
-    fn pattern(&mut self, place: Place<'a>, source: &'a str) -> Result<Pattern> {
+    fn pattern(&mut self, path: SchemaPath<'a>, source: &'a str) -> Result<Pattern> {
         self.patterns.compile(source).map_err(|error| match error {
             PatternError::Invalid(cause) => self.documents.invalid(
-                place,
+                path,
                 &format!("has the pattern \"{}\", in which {cause}; use the syntax of JavaScript", excerpt(source)),
             ),
             PatternError::TooLarge => SchemaError::TooLarge(format!(
@@ -359,77 +359,77 @@ impl<'a> Compiler<'a> {
     }
 
     /// The value of a keyword, if the schema has it and its draft is at least `since`.
-    fn keyword(&self, at: Place<'a>, keyword: &str, since: Draft) -> Option<Place<'a>> {
+    fn keyword(&self, at: SchemaPath<'a>, keyword: &str, since: Draft) -> Option<SchemaPath<'a>> {
         let value = at.value.get(keyword).filter(|_| self.documents.draft(at) >= since)?;
         Some(self.documents.child(at, value))
     }
 
-    fn reference(&mut self, at: Place<'a>, keyword: &str, since: Draft) -> Result<Option<Place<'a>>> {
-        let Some(place) = self.keyword(at, keyword, since) else { return Ok(None) };
-        self.documents.resolve(at, self.string(place)?).map(Some)
+    fn reference(&mut self, at: SchemaPath<'a>, keyword: &str, since: Draft) -> Result<Option<SchemaPath<'a>>> {
+        let Some(path) = self.keyword(at, keyword, since) else { return Ok(None) };
+        self.documents.resolve(at, self.string(path)?).map(Some)
     }
 
-    fn schema(&mut self, at: Place<'a>, keyword: &str, since: Draft) -> Result<Option<NodeId>> {
-        self.keyword(at, keyword, since).map(|place| self.node_of(place)).transpose()
+    fn schema(&mut self, at: SchemaPath<'a>, keyword: &str, since: Draft) -> Result<Option<NodeId>> {
+        self.keyword(at, keyword, since).map(|path| self.node_of(path)).transpose()
     }
 
-    fn schemas(&mut self, at: Place<'a>, keyword: &str) -> Result<Option<Vec<NodeId>>> {
-        let Some(place) = self.keyword(at, keyword, Draft::V4) else { return Ok(None) };
-        let schemas = self.array(place)?;
+    fn schemas(&mut self, at: SchemaPath<'a>, keyword: &str) -> Result<Option<Vec<NodeId>>> {
+        let Some(path) = self.keyword(at, keyword, Draft::V4) else { return Ok(None) };
+        let schemas = self.array(path)?;
         self.rules_bytes += schemas.len() * size_of::<NodeId>();
         schemas.iter().map(|value| self.node_of(self.documents.child(at, value))).collect::<Result<_>>().map(Some)
     }
 
     /// The members of the keyword's object, sorted by their names.
-    fn members(&mut self, at: Place<'a>, keyword: &str, since: Draft) -> Result<Vec<(&'a str, Place<'a>)>> {
-        let Some(place) = self.keyword(at, keyword, since) else { return Ok(Vec::new()) };
-        let object = place.value.as_object().ok_or_else(|| self.wrong(place, "an object"))?;
+    fn members(&mut self, at: SchemaPath<'a>, keyword: &str, since: Draft) -> Result<Vec<(&'a str, SchemaPath<'a>)>> {
+        let Some(path) = self.keyword(at, keyword, since) else { return Ok(Vec::new()) };
+        let object = path.value.as_object().ok_or_else(|| self.wrong(path, "an object"))?;
         self.rules_bytes += object.iter().map(|member| 64 + member.0.len()).sum::<usize>();
         let mut members: Vec<_> = object.iter().map(|(name, value)| (name, self.documents.child(at, value))).collect();
         members.sort_unstable_by_key(|member| member.0);
         Ok(members)
     }
 
-    fn names(&mut self, place: Place<'a>) -> Result<Vec<String>> {
-        let names = place.value.as_array().and_then(|all| all.iter().map(|it| Some(it.as_str()?.to_owned())).collect());
-        let mut names: Vec<String> = names.ok_or_else(|| self.wrong(place, "an array with names of properties"))?;
-        self.rules_bytes += place.value.memory_bytes();
+    fn names(&mut self, path: SchemaPath<'a>) -> Result<Vec<String>> {
+        let names = path.value.as_array().and_then(|all| all.iter().map(|it| Some(it.as_str()?.to_owned())).collect());
+        let mut names: Vec<String> = names.ok_or_else(|| self.wrong(path, "an array with names of properties"))?;
+        self.rules_bytes += path.value.memory_bytes();
         names.sort_unstable();
         names.dedup();
         Ok(names)
     }
 
-    fn counts(&self, at: Place<'a>, keywords: [&str; 2], since: Draft, min: usize) -> Result<Counts> {
+    fn counts(&self, at: SchemaPath<'a>, keywords: [&str; 2], since: Draft, min: usize) -> Result<Counts> {
         let count = |keyword, default| {
-            let Some(place) = self.keyword(at, keyword, since) else { return Ok(default) };
-            match place.value.as_number().map(Number::decimal) {
+            let Some(path) = self.keyword(at, keyword, since) else { return Ok(default) };
+            match path.value.as_number().map(Number::decimal) {
                 Some(count) if count.sign() >= 0 && count.is_whole() => {
                     Ok(count.as_i128().and_then(|count| count.try_into().ok()).unwrap_or(usize::MAX))
                 }
-                _ => Err(self.wrong(place, "an integer that is not negative")),
+                _ => Err(self.wrong(path, "an integer that is not negative")),
             }
         };
         Ok(Counts { min: count(keywords[0], min)?, max: count(keywords[1], usize::MAX)? })
     }
 
-    fn array(&self, place: Place<'a>) -> Result<&'a [Value]> {
-        place.value.as_array().ok_or_else(|| self.wrong(place, "an array"))
+    fn array(&self, path: SchemaPath<'a>) -> Result<&'a [Value]> {
+        path.value.as_array().ok_or_else(|| self.wrong(path, "an array"))
     }
 
-    fn string(&self, place: Place<'a>) -> Result<&'a str> {
-        place.value.as_str().ok_or_else(|| self.wrong(place, "a string"))
+    fn string(&self, path: SchemaPath<'a>) -> Result<&'a str> {
+        path.value.as_str().ok_or_else(|| self.wrong(path, "a string"))
     }
 
-    fn number(&self, place: Place<'a>) -> Result<Number> {
-        place.value.as_number().cloned().ok_or_else(|| self.wrong(place, "a number"))
+    fn number(&self, path: SchemaPath<'a>) -> Result<Number> {
+        path.value.as_number().cloned().ok_or_else(|| self.wrong(path, "a number"))
     }
 
-    fn boolean(&self, place: Place<'a>) -> Result<bool> {
-        place.value.as_bool().ok_or_else(|| self.wrong(place, "true or false"))
+    fn boolean(&self, path: SchemaPath<'a>) -> Result<bool> {
+        path.value.as_bool().ok_or_else(|| self.wrong(path, "true or false"))
     }
 
-    fn wrong(&self, place: Place<'a>, expected: &str) -> SchemaError {
-        self.documents.invalid(place, &format!("is {}; it must be {expected}", excerpt(&place.value.to_string())))
+    fn wrong(&self, path: SchemaPath<'a>, expected: &str) -> SchemaError {
+        self.documents.invalid(path, &format!("is {}; it must be {expected}", excerpt(&path.value.to_string())))
     }
 }
 

@@ -41,7 +41,7 @@ impl Draft {
 
 /// A value that is used as a schema.
 #[derive(Clone, Copy)]
-pub struct Place<'a> {
+pub struct SchemaPath<'a> {
     pub value: &'a Value,
     pub resource: ResourceId,
 }
@@ -65,7 +65,7 @@ pub struct Documents<'a> {
     by_reference: HashMap<&'a str, ResourceId>,
     anchors: HashMap<(ResourceId, &'a str), &'a Value>,
     /// A `$recursiveAnchor` has the empty name.
-    dynamic_anchors: HashMap<&'a str, Vec<Place<'a>>>,
+    dynamic_anchors: HashMap<&'a str, Vec<SchemaPath<'a>>>,
     used_bytes: usize,
 }
 
@@ -81,25 +81,25 @@ impl<'a> Documents<'a> {
         Ok(documents)
     }
 
-    pub fn root(&self) -> Place<'a> {
-        Place { value: self.resources[0].root, resource: 0 }
+    pub fn root(&self) -> SchemaPath<'a> {
+        SchemaPath { value: self.resources[0].root, resource: 0 }
     }
 
-    pub fn draft(&self, place: Place<'a>) -> Draft {
-        self.resources[place.resource].draft
+    pub fn draft(&self, path: SchemaPath<'a>) -> Draft {
+        self.resources[path.resource].draft
     }
 
     /// The schema path of a value within `parent`.
-    pub fn child(&self, parent: Place<'a>, value: &'a Value) -> Place<'a> {
-        Place { value, resource: self.by_root.get(&ptr::from_ref(value)).copied().unwrap_or(parent.resource) }
+    pub fn child(&self, parent: SchemaPath<'a>, value: &'a Value) -> SchemaPath<'a> {
+        SchemaPath { value, resource: self.by_root.get(&ptr::from_ref(value)).copied().unwrap_or(parent.resource) }
     }
 
-    pub fn dynamic_anchors(&self, name: &str) -> &[Place<'a>] {
+    pub fn dynamic_anchors(&self, name: &str) -> &[SchemaPath<'a>] {
         self.dynamic_anchors.get(name).map_or(&[], Vec::as_slice)
     }
 
     /// What a `$ref` in the schema at `from` names.
-    pub fn resolve(&mut self, from: Place<'a>, reference: &str) -> Result<Place<'a>, SchemaError> {
+    pub fn resolve(&mut self, from: SchemaPath<'a>, reference: &str) -> Result<SchemaPath<'a>, SchemaError> {
         let (address, fragment) = uri::split_fragment(reference);
         let resource = if address.is_empty() {
             Some(from.resource)
@@ -126,10 +126,10 @@ impl<'a> Documents<'a> {
     }
 
     /// An error that names the schema path. `cause` continues the sentence.
-    pub fn invalid(&self, place: Place<'a>, cause: &str) -> SchemaError {
-        let resource = &self.resources[place.resource];
+    pub fn invalid(&self, path: SchemaPath<'a>, cause: &str) -> SchemaError {
+        let resource = &self.resources[path.resource];
         let mut pointer = String::from("#");
-        for step in path_to(self.resources[resource.document].root, place.value).unwrap_or_default().iter().rev() {
+        for step in path_to(self.resources[resource.document].root, path.value).unwrap_or_default().iter().rev() {
             pointer += &match step {
                 Step::Key(key) => format!("/{}", excerpt(key).replace('~', "~0").replace('/', "~1")),
                 Step::Index(index) => format!("/{index}"),
@@ -154,17 +154,17 @@ impl<'a> Documents<'a> {
         Ok(self.by_uri.get(uri).copied())
     }
 
-    fn find(&self, resource: ResourceId, fragment: &str) -> Option<Place<'a>> {
-        let root = Place { value: self.resources[resource].root, resource };
+    fn find(&self, resource: ResourceId, fragment: &str) -> Option<SchemaPath<'a>> {
+        let root = SchemaPath { value: self.resources[resource].root, resource };
         if !fragment.is_empty() && !fragment.starts_with('/') {
-            return self.anchors.get(&(resource, fragment)).map(|&value| Place { value, resource });
+            return self.anchors.get(&(resource, fragment)).map(|&value| SchemaPath { value, resource });
         }
-        fragment.split('/').skip(1).try_fold(root, |place, token| {
-            let value = match place.value {
+        fragment.split('/').skip(1).try_fold(root, |path, token| {
+            let value = match path.value {
                 Value::Array(items) => items.get(token.parse::<usize>().ok()?),
                 other => other.get(&token.replace("~1", "/").replace("~0", "~")),
             };
-            Some(self.child(place, value?))
+            Some(self.child(path, value?))
         })
     }
 
@@ -183,42 +183,42 @@ impl<'a> Documents<'a> {
             self.resources[document].uri = self.resolve_uri(document, uri::split_fragment(id).0)?;
         }
         self.by_uri.entry(self.resources[document].uri.clone()).or_insert(document);
-        let scanned = self.scan(Place { value: root, resource: document }, 0);
+        let scanned = self.scan(SchemaPath { value: root, resource: document }, 0);
         scanned.map_err(|error| reference.into_iter().fold(error, SchemaError::in_reference))
     }
 
     /// Records the ids and anchors of a schema and of those within it.
-    fn scan(&mut self, mut place: Place<'a>, depth: usize) -> Result<(), SchemaError> {
-        let Value::Object(schema) = place.value else { return Ok(()) };
+    fn scan(&mut self, mut path: SchemaPath<'a>, depth: usize) -> Result<(), SchemaError> {
+        let Value::Object(schema) = path.value else { return Ok(()) };
         if depth > SCHEMA_DEPTH_MAX {
             return Err(SchemaError::TooLarge(format!(
                 "the schema is nested more than {SCHEMA_DEPTH_MAX} levels deep; move inner schemas to definitions, and use $ref"
             )));
         }
         let text = |keyword| schema.get(keyword).and_then(Value::as_str);
-        let outer = self.draft(place);
+        let outer = self.draft(path);
         // Before 2019-09 the keywords beside a `$ref` have no meaning.
         let id = text(outer.id_keyword()).filter(|_| outer >= Draft::V2019 || schema.get("$ref").is_none());
         let (address, fragment) = uri::split_fragment(id.unwrap_or(""));
         if depth > 0 && !address.is_empty() {
-            let uri = self.resolve_uri(place.resource, address)?;
-            let Resource { document, reference, .. } = self.resources[place.resource];
-            let draft = Draft::named_in(place.value).unwrap_or(outer);
-            place.resource = self.resources.len();
-            self.by_root.insert(place.value, place.resource);
-            self.by_uri.entry(uri.clone()).or_insert(place.resource);
-            self.resources.push(Resource { uri, root: place.value, draft, document, reference });
+            let uri = self.resolve_uri(path.resource, address)?;
+            let Resource { document, reference, .. } = self.resources[path.resource];
+            let draft = Draft::named_in(path.value).unwrap_or(outer);
+            path.resource = self.resources.len();
+            self.by_root.insert(path.value, path.resource);
+            self.by_uri.entry(uri.clone()).or_insert(path.resource);
+            self.resources.push(Resource { uri, root: path.value, draft, document, reference });
         }
-        let dynamic = dynamic_anchor(place.value, self.draft(place));
+        let dynamic = dynamic_anchor(path.value, self.draft(path));
         for name in [Some(fragment), text("$anchor"), dynamic].into_iter().flatten().filter(|name| !name.is_empty()) {
-            self.anchors.entry((place.resource, name)).or_insert(place.value);
+            self.anchors.entry((path.resource, name)).or_insert(path.value);
         }
-        let is_root = ptr::eq(place.value, self.resources[place.resource].root);
+        let is_root = ptr::eq(path.value, self.resources[path.resource].root);
         if let Some(name) = dynamic.filter(|name| is_root || !name.is_empty()) {
-            self.dynamic_anchors.entry(name).or_default().push(place);
+            self.dynamic_anchors.entry(name).or_default().push(path);
         }
         for (keyword, value) in schema.iter() {
-            let mut scan = |value| self.scan(Place { value, resource: place.resource }, depth + 1);
+            let mut scan = |value| self.scan(SchemaPath { value, resource: path.resource }, depth + 1);
             match value {
                 Value::Object(named) if NAMED_SCHEMAS.contains(&keyword) => {
                     named.iter().try_for_each(|it| scan(it.1))?

@@ -107,7 +107,7 @@ impl Features {
 
 /// A package or a message.
 #[derive(Clone, Copy)]
-struct Place<'a> {
+struct SchemaPath<'a> {
     node: usize,
     name: &'a str,
     features: Features,
@@ -128,13 +128,13 @@ struct Linker {
 }
 
 impl Linker {
-    fn add(&mut self, place: Place<'_>, name: &str, symbol: Symbol) -> Result<usize> {
+    fn add(&mut self, at: SchemaPath<'_>, name: &str, symbol: Symbol) -> Result<usize> {
         check_name(name)?;
         let hint =
             if matches!(symbol, Symbol::Other) { " (the values of enums share the scope around them)" } else { "" };
-        self.names.add(place.node, name, symbol, self.file).map_err(|file| {
+        self.names.add(at.node, name, symbol, self.file).map_err(|file| {
             let other = if file == self.file { String::new() } else { format!(" in {}", self.file_name(file)) };
-            invalid(place.name, name, &format!("the name is declared already{other}{hint}; rename one of the two"))
+            invalid(at.name, name, &format!("the name is declared already{other}{hint}; rename one of the two"))
         })
     }
 
@@ -143,31 +143,31 @@ impl Linker {
     }
 
     fn declare_file(&mut self, file: &File, declarations: &mut Declarations) -> Result<Vec<u32>> {
-        let mut place = Place { node: ROOT, name: "", features: Features::of(file), is_entry: false };
+        let mut at = SchemaPath { node: ROOT, name: "", features: Features::of(file), is_entry: false };
         for part in file.package.split_terminator('.') {
             declarations.add()?;
-            place.node = self.add(place, part, Symbol::Package)?;
+            at.node = self.add(at, part, Symbol::Package)?;
         }
-        place.name = &file.package;
+        at.name = &file.package;
         for service in &file.services {
-            self.add(place, &service.name, Symbol::Other)?;
+            self.add(at, &service.name, Symbol::Other)?;
         }
         let first = self.types.messages.len();
-        let top = self.declare(place, &file.scope)?;
+        let top = self.declare(at, &file.scope)?;
         self.types.messages[first..].iter_mut().for_each(|message| message.package_bytes = file.package.len());
         Ok(top)
     }
 
     /// Returns the messages of the scope.
-    fn declare(&mut self, place: Place<'_>, scope: &Scope) -> Result<Vec<u32>> {
+    fn declare(&mut self, at: SchemaPath<'_>, scope: &Scope) -> Result<Vec<u32>> {
         let full_name = |name: &str| {
-            let name = join(place.name, name);
+            let name = join(at.name, name);
             check_name(&name).map(|()| name)
         };
         let mut ids = Vec::new();
         for message in &scope.messages {
             let (name, id) = (full_name(&message.name)?, self.types.messages.len() as u32);
-            let node = self.add(place, &message.name, Symbol::Message { id, place: ids.len() })?;
+            let node = self.add(at, &message.name, Symbol::Message { id, at: ids.len() })?;
             let is_entry = message.is_map_entry();
             self.extension_numbers.push(rules::message(&name, message, self.syntax)?);
             self.types.messages.push(MessageType {
@@ -177,50 +177,50 @@ impl Linker {
                 oneofs: message.oneofs.iter().map(|oneof| oneof.name.clone()).collect(),
                 ..MessageType::default()
             });
-            let inner = Place { node, name: &name, features: place.features.with(&message.options), is_entry };
+            let inner = SchemaPath { node, name: &name, features: at.features.with(&message.options), is_entry };
             self.types.messages[id as usize].nested = self.declare(inner, &message.scope)?;
             ids.push(id);
         }
         for enumeration in &scope.enums {
             let name = full_name(&enumeration.name)?;
-            let is_closed = place.features.with(&enumeration.options).is_closed;
+            let is_closed = at.features.with(&enumeration.options).is_closed;
             rules::enumeration(&name, enumeration, self.syntax, is_closed)?;
-            self.add(place, &enumeration.name, Symbol::Enum(self.types.enums.len() as u32))?;
+            self.add(at, &enumeration.name, Symbol::Enum(self.types.enums.len() as u32))?;
             for value in &enumeration.values {
-                self.add(place, &value.name, Symbol::Other)?;
+                self.add(at, &value.name, Symbol::Other)?;
             }
             let values = enumeration.values.iter().map(|value| (value.number, value.name.clone())).collect();
             self.types.enums.push(EnumType::new(name, is_closed, values));
         }
         for field in scope.extends.iter().flat_map(|extend| &extend.fields) {
-            rules::field(place.name, field, self.syntax, false)?;
-            self.add(place, &field.name, Symbol::Extension(full_name(&field.name)?))?;
+            rules::field(at.name, field, self.syntax, false)?;
+            self.add(at, &field.name, Symbol::Extension(full_name(&field.name)?))?;
         }
         Ok(ids)
     }
 
     fn define_file(&mut self, file: &mut File) -> Result<()> {
         let node = self.names.below(ROOT, &file.package).unwrap_or(ROOT);
-        let place = Place { node, name: &file.package, features: Features::of(file), is_entry: false };
+        let at = SchemaPath { node, name: &file.package, features: Features::of(file), is_entry: false };
         for service in &mut file.services {
             let mut seen = BTreeSet::new();
             for method in &mut service.methods {
                 let name = join(&service.name, &method.name);
                 for (message, _) in &mut method.messages {
-                    self.resolve_message(place, &name, message)?;
+                    self.resolve_message(at, &name, message)?;
                 }
                 if !seen.insert(&method.name) {
-                    return Err(invalid(place.name, &name, "the name is declared already; rename one of the two"));
+                    return Err(invalid(at.name, &name, "the name is declared already; rename one of the two"));
                 }
             }
         }
-        self.define(place, &mut file.scope, &[])
+        self.define(at, &mut file.scope, &[])
     }
 
     /// `fields` are those of the message that has the scope, and are resolved already.
-    fn define(&mut self, place: Place<'_>, scope: &mut Scope, fields: &[Field]) -> Result<()> {
+    fn define(&mut self, at: SchemaPath<'_>, scope: &mut Scope, fields: &[Field]) -> Result<()> {
         for extend in &mut scope.extends {
-            self.extend(place, extend)?;
+            self.extend(at, extend)?;
         }
         let mut uses = vec![0; scope.messages.len()];
         let extensions = scope.extends.iter().flat_map(|extend| &extend.fields);
@@ -229,19 +229,19 @@ impl Linker {
             if uses > 1 || uses == 0 && message.is_map_entry() {
                 let cause =
                     "exactly one field must use the entry of a map or the body of a group; write map<K, V> instead";
-                return Err(invalid(place.name, &message.name, cause));
+                return Err(invalid(at.name, &message.name, cause));
             }
-            self.define_message(place, message)?;
+            self.define_message(at, message)?;
         }
         Ok(())
     }
 
-    fn define_message(&mut self, outer: Place<'_>, message: &mut Message) -> Result<()> {
+    fn define_message(&mut self, outer: SchemaPath<'_>, message: &mut Message) -> Result<()> {
         let node = self.names.below(outer.node, &message.name).unwrap_or(ROOT);
         let Symbol::Message { id, .. } = self.names.node(node).symbol else { return Ok(()) };
         let name = join(outer.name, &message.name);
         let features = outer.features.with(&message.options);
-        let place = Place { node, name: &name, features, is_entry: message.is_map_entry() };
+        let at = SchemaPath { node, name: &name, features, is_entry: message.is_map_entry() };
         let mut seen = BTreeSet::new();
         for member in message.fields.iter().map(|it| &it.name).chain(message.oneofs.iter().map(|it| &it.name)) {
             check_name(member)?;
@@ -252,17 +252,17 @@ impl Linker {
         let of_oneofs: Vec<_> = message.oneofs.iter().map(|oneof| features.with(&oneof.options)).collect();
         for field in &mut message.fields {
             let features = field.oneof.map_or(features, |oneof| of_oneofs[oneof]);
-            let field = self.field(Place { features, ..place }, field)?;
+            let field = self.field(SchemaPath { features, ..at }, field)?;
             self.types.messages[id as usize].fields.push(field);
         }
-        self.define(place, &mut message.scope, &message.fields)
+        self.define(at, &mut message.scope, &message.fields)
     }
 
-    fn extend(&mut self, place: Place<'_>, extend: &mut Extend) -> Result<()> {
-        let target = self.resolve_message(place, "", &mut extend.target)? as usize;
+    fn extend(&mut self, at: SchemaPath<'_>, extend: &mut Extend) -> Result<()> {
+        let target = self.resolve_message(at, "", &mut extend.target)? as usize;
         for field in &mut extend.fields {
-            let linked = self.field(place, field)?;
-            let fail = |cause: &str| Err(invalid(place.name, &field.name, cause));
+            let linked = self.field(at, field)?;
+            let fail = |cause: &str| Err(invalid(at.name, &field.name, cause));
             if !self.extension_numbers[target].contains(field.number) {
                 let (target, number) = (&self.types.messages[target].name, field.number);
                 return fail(&format!(
@@ -272,7 +272,7 @@ impl Linker {
             if linked.label == Label::Required || field.form != Form::Group && field.body.is_some() {
                 return fail("an extension cannot be required or a map; use an optional or repeated field");
             }
-            let name = format!("[{}]", join(place.name, &field.name));
+            let name = format!("[{}]", join(at.name, &field.name));
             let has_presence = !linked.is_repeated();
             self.types.messages[target].fields.push(FieldType {
                 json_name: name.clone(),
@@ -285,15 +285,15 @@ impl Linker {
     }
 
     /// Sets the kind of the type that `user` names, and returns the node of the type.
-    fn resolve(&self, place: Place<'_>, user: &str, type_name: &mut TypeName) -> Result<&Node> {
+    fn resolve(&self, at: SchemaPath<'_>, user: &str, type_name: &mut TypeName) -> Result<&Node> {
         let name = &type_name.written;
         let is_type = |node: &Node| matches!(node.symbol, Symbol::Message { .. } | Symbol::Enum(_));
-        let Some(node) = self.names.find(place.node, name, &|node| is_type(node) && self.visible[node.file]) else {
-            let cause = match self.names.find(place.node, name, &is_type) {
+        let Some(node) = self.names.find(at.node, name, &|node| is_type(node) && self.visible[node.file]) else {
+            let cause = match self.names.find(at.node, name, &is_type) {
                 Some(node) => format!("the type {name} is declared in {}; import that file", self.file_name(node.file)),
                 None => format!("the type {name} is unknown; declare it, or import the file that does"),
             };
-            return Err(invalid(place.name, user, &cause));
+            return Err(invalid(at.name, user, &cause));
         };
         type_name.kind = match node.symbol {
             Symbol::Message { id, .. } => Some(Kind::Message(id)),
@@ -303,23 +303,23 @@ impl Linker {
         Ok(node)
     }
 
-    fn resolve_message(&self, place: Place<'_>, user: &str, type_name: &mut TypeName) -> Result<u32> {
-        match self.resolve(place, user, type_name)?.symbol {
+    fn resolve_message(&self, at: SchemaPath<'_>, user: &str, type_name: &mut TypeName) -> Result<u32> {
+        match self.resolve(at, user, type_name)?.symbol {
             Symbol::Message { id, .. } if !self.types.message(id).is_entry => Ok(id),
-            _ => Err(invalid(place.name, user, &format!("{} is no message; name a message", type_name.written))),
+            _ => Err(invalid(at.name, user, &format!("{} is no message; name a message", type_name.written))),
         }
     }
 
     /// Resolves the type of a field, and finds the entry of a map or the body of a group.
-    fn kind(&mut self, place: Place<'_>, field: &mut Field) -> Result<Kind> {
+    fn kind(&mut self, at: SchemaPath<'_>, field: &mut Field) -> Result<Kind> {
         if let Some(scalar) = field.type_name.kind {
             return Ok(scalar);
         }
-        let node = self.resolve(place, &field.name, &mut field.type_name)?;
+        let node = self.resolve(at, &field.name, &mut field.type_name)?;
         let (id, body) = match node.symbol {
-            Symbol::Message { id, place: body } => (id, (node.parent == place.node).then_some(body)),
+            Symbol::Message { id, at: body } => (id, (node.parent == at.node).then_some(body)),
             Symbol::Enum(id) if field.form != Form::Group => return Ok(Kind::Enum(id)),
-            _ => return Err(invalid(place.name, &field.name, "the type of a group must be a message")),
+            _ => return Err(invalid(at.name, &field.name, "the type of a group must be a message")),
         };
         let message = &mut self.types.messages[id as usize];
         let short_name = message.name.rsplit('.').next().unwrap_or_default();
@@ -327,7 +327,7 @@ impl Linker {
             let is_its_map = field.label == Label::Repeated && field.form != Form::Group;
             if body.is_none() || !is_its_map || short_name != entry_name(&field.name) {
                 let cause = format!("{short_name} is the entry of another map; write map<K, V> instead");
-                return Err(invalid(place.name, &field.name, &cause));
+                return Err(invalid(at.name, &field.name, &cause));
             }
             field.body = body;
             if self.is_descriptor {
@@ -336,20 +336,20 @@ impl Linker {
         } else if field.form == Form::Group {
             if body.is_none() || short_name.to_ascii_lowercase() != field.name {
                 let cause = "a group must have the name of a message in its scope, in lower case";
-                return Err(invalid(place.name, &field.name, cause));
+                return Err(invalid(at.name, &field.name, cause));
             }
             (field.body, message.is_group) = (body, true);
             return Ok(Kind::Group(id));
-        } else if place.features.is_delimited && !place.is_entry {
+        } else if at.features.is_delimited && !at.is_entry {
             return Ok(Kind::Group(id));
         }
         Ok(Kind::Message(id))
     }
 
-    fn field(&mut self, place: Place<'_>, field: &mut Field) -> Result<FieldType> {
-        let features = place.features.with(&field.options);
-        let kind = self.kind(Place { features, ..place }, field)?;
-        let fail = |cause: &str| invalid(place.name, &field.name, cause);
+    fn field(&mut self, at: SchemaPath<'_>, field: &mut Field) -> Result<FieldType> {
+        let features = at.features.with(&field.options);
+        let kind = self.kind(SchemaPath { features, ..at }, field)?;
+        let fail = |cause: &str| invalid(at.name, &field.name, cause);
         if let Some(default) = &mut field.default {
             default.canonical = options::canonical_default(&self.types, kind, &default.written)
                 .ok_or_else(|| fail(&format!("the default is no value of {}; change it", self.types.name(kind))))?;
@@ -366,11 +366,11 @@ impl Linker {
             number: field.number as u32,
             kind,
             wire_type: kind.wire_type(),
-            label: if features.is_required && !is_repeated && !place.is_entry { Label::Required } else { field.label },
+            label: if features.is_required && !is_repeated && !at.is_entry { Label::Required } else { field.label },
             required_index: 0,
             oneof: field.oneof.map(|oneof| oneof as u32),
             is_packed: is_repeated && kind.is_number() && packed.unwrap_or(features.is_packed),
-            has_presence: !is_repeated && (kind.message().is_some() || is_marked && !place.is_entry),
+            has_presence: !is_repeated && (kind.message().is_some() || is_marked && !at.is_entry),
             needs_utf8: features.needs_utf8 && kind == Kind::Scalar(Scalar::String),
         })
     }

@@ -13,7 +13,7 @@ pub enum Symbol {
     /// `place` is its position among the messages of its scope.
     Message {
         id: u32,
-        place: usize,
+        at: usize,
     },
     Enum(u32),
     /// With its full name.

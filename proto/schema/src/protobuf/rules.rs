@@ -13,9 +13,9 @@ type Result<T> = std::result::Result<T, SchemaError>;
 
 /// An error of the declaration `name` in `scope`.
 pub fn invalid(scope: &str, name: &str, cause: &str) -> SchemaError {
-    let place = if name.is_empty() { scope.to_owned() } else { join(scope, name) };
-    let at = if place.is_empty() { "" } else { " at " };
-    SchemaError::Invalid(format!("invalid Protobuf{at}{place}: {cause}"))
+    let path = if name.is_empty() { scope.to_owned() } else { join(scope, name) };
+    let at = if path.is_empty() { "" } else { " at " };
+    SchemaError::Invalid(format!("invalid Protobuf{at}{path}: {cause}"))
 }
 
 /// Ranges that do not overlap, in order.
@@ -23,15 +23,15 @@ pub fn invalid(scope: &str, name: &str, cause: &str) -> SchemaError {
 pub struct Numbers(Vec<(i32, i32)>);
 
 impl Numbers {
-    fn new(place: &str, statements: &[&[Ranges]], (min, max): (i32, i32)) -> Result<Self> {
+    fn new(path: &str, statements: &[&[Ranges]], (min, max): (i32, i32)) -> Result<Self> {
         let mut ranges: Vec<_> = statements.iter().copied().flatten().flat_map(|it| &it.numbers).copied().collect();
         ranges.sort_unstable();
         if let Some((first, last)) = ranges.iter().find(|(first, last)| first > last || *first < min || *last > max) {
             let cause = format!("the range {first} to {last} is invalid; use rising numbers from {min} to {max}");
-            return Err(invalid(place, "", &cause));
+            return Err(invalid(path, "", &cause));
         }
         if let Some(pair) = ranges.windows(2).find(|pair| pair[0].1 >= pair[1].0) {
-            return Err(invalid(place, "", &format!("two ranges have the number {}; keep it in one", pair[1].0)));
+            return Err(invalid(path, "", &format!("two ranges have the number {}; keep it in one", pair[1].0)));
         }
         Ok(Self(ranges))
     }
@@ -41,30 +41,30 @@ impl Numbers {
     }
 }
 
-fn reserved_names<'a>(place: &str, reserved: &'a [Ranges], syntax: Syntax) -> Result<BTreeSet<&'a str>> {
+fn reserved_names<'a>(path: &str, reserved: &'a [Ranges], syntax: Syntax) -> Result<BTreeSet<&'a str>> {
     let names: BTreeSet<_> = reserved.iter().flat_map(|it| &it.names).map(String::as_str).collect();
     match names.iter().find(|name| matches!(syntax, Syntax::Edition(_)) && !is_identifier(name)) {
         Some(name) => {
-            Err(invalid(place, "", &format!("the reserved name \"{}\" is no identifier; remove it", excerpt(name))))
+            Err(invalid(path, "", &format!("the reserved name \"{}\" is no identifier; remove it", excerpt(name))))
         }
         None => Ok(names),
     }
 }
 
-fn visibility(place: &str, visibility: Visibility, syntax: Syntax) -> Result<()> {
+fn visibility(path: &str, visibility: Visibility, syntax: Syntax) -> Result<()> {
     if visibility == Visibility::Unset || matches!(syntax, Syntax::Edition(2024..)) {
         return Ok(());
     }
-    Err(invalid(place, "", "\"export\" and \"local\" need the edition 2024; remove the word"))
+    Err(invalid(path, "", "\"export\" and \"local\" need the edition 2024; remove the word"))
 }
 
 /// Checks a message with the full name `place`, and returns the numbers that it leaves to extensions.
-pub fn message(place: &str, message: &Message, syntax: Syntax) -> Result<Numbers> {
-    visibility(place, message.visibility, syntax)?;
-    let taken = Numbers::new(place, &[&message.reserved, &message.extension_ranges], (1, FIELD_NUMBER_MAX))?;
-    let reserved = reserved_names(place, &message.reserved, syntax)?;
+pub fn message(path: &str, message: &Message, syntax: Syntax) -> Result<Numbers> {
+    visibility(path, message.visibility, syntax)?;
+    let taken = Numbers::new(path, &[&message.reserved, &message.extension_ranges], (1, FIELD_NUMBER_MAX))?;
+    let reserved = reserved_names(path, &message.reserved, syntax)?;
     if syntax == Syntax::Proto3 && !message.extension_ranges.is_empty() {
-        return Err(invalid(place, "", "a message in proto3 cannot have extensions; use a field of type Any"));
+        return Err(invalid(path, "", "a message in proto3 cannot have extensions; use a field of type Any"));
     }
     let needs_unique_json_names =
         syntax == Syntax::Proto3 && message.options.flag("deprecated_legacy_json_field_conflicts") != Some(true);
@@ -72,8 +72,8 @@ pub fn message(place: &str, message: &Message, syntax: Syntax) -> Result<Numbers
     let is_entry = message.is_map_entry();
     let mut is_empty_oneof = vec![true; message.oneofs.len()];
     for field in &message.fields {
-        let fail = |cause: &str| Err(invalid(place, &field.name, cause));
-        self::field(place, field, syntax, is_entry)?;
+        let fail = |cause: &str| Err(invalid(path, &field.name, cause));
+        self::field(path, field, syntax, is_entry)?;
         if let Some(other) = by_number.insert(field.number, &field.name) {
             return fail(&format!("the field {other} has the number {} already; choose another", field.number));
         }
@@ -93,15 +93,15 @@ pub fn message(place: &str, message: &Message, syntax: Syntax) -> Result<Numbers
         }
     }
     if let Some(empty) = is_empty_oneof.iter().position(|is_empty| *is_empty) {
-        return Err(invalid(place, &message.oneofs[empty].name, "the oneof has no field; add one"));
+        return Err(invalid(path, &message.oneofs[empty].name, "the oneof has no field; add one"));
     }
     if is_entry {
-        entry(place, message)?;
+        entry(path, message)?;
     }
-    Numbers::new(place, &[&message.extension_ranges], (1, FIELD_NUMBER_MAX))
+    Numbers::new(path, &[&message.extension_ranges], (1, FIELD_NUMBER_MAX))
 }
 
-fn entry(place: &str, entry: &Message) -> Result<()> {
+fn entry(path: &str, entry: &Message) -> Result<()> {
     let has = |number: i32, name: &str| {
         let is_plain = |it: &Field| matches!(it.label, Label::None | Label::Optional) && it.form == Form::Plain;
         entry.fields.iter().find(|it| it.number == number && it.name == name && is_plain(it) && it.default.is_none())
@@ -113,7 +113,7 @@ fn entry(place: &str, entry: &Message) -> Result<()> {
         && entry.scope.extends.is_empty();
     let (Some(key), Some(_), 2, true) = (has(1, "key"), has(2, "value"), entry.fields.len(), is_bare) else {
         return Err(invalid(
-            place,
+            path,
             "",
             "the entry of a map must have only key = 1 and value = 2; write map<K, V> instead",
         ));
@@ -122,7 +122,7 @@ fn entry(place: &str, entry: &Message) -> Result<()> {
         Some(Kind::Scalar(scalar)) if !matches!(scalar, Scalar::Double | Scalar::Float | Scalar::Bytes) => Ok(()),
         _ => {
             let cause = format!("{} cannot be the key of a map; use an integer, bool or string", key.type_name.written);
-            Err(invalid(place, "", &cause))
+            Err(invalid(path, "", &cause))
         }
     }
 }
@@ -159,15 +159,15 @@ pub fn field(scope: &str, field: &Field, syntax: Syntax, is_in_entry: bool) -> R
 }
 
 /// Checks an enum with the full name `place`.
-pub fn enumeration(place: &str, enumeration: &Enum, syntax: Syntax, is_closed: bool) -> Result<()> {
-    visibility(place, enumeration.visibility, syntax)?;
-    let taken = Numbers::new(place, &[&enumeration.reserved], (i32::MIN, i32::MAX))?;
-    let reserved = reserved_names(place, &enumeration.reserved, syntax)?;
+pub fn enumeration(path: &str, enumeration: &Enum, syntax: Syntax, is_closed: bool) -> Result<()> {
+    visibility(path, enumeration.visibility, syntax)?;
+    let taken = Numbers::new(path, &[&enumeration.reserved], (i32::MIN, i32::MAX))?;
+    let reserved = reserved_names(path, &enumeration.reserved, syntax)?;
     match enumeration.values.first() {
-        None => return Err(invalid(place, "", "the enum has no value; add one")),
+        None => return Err(invalid(path, "", "the enum has no value; add one")),
         Some(first) if first.number != 0 && !is_closed => {
             return Err(invalid(
-                place,
+                path,
                 &first.name,
                 "the first value must be 0, which is the default; add one before it",
             ));
@@ -179,10 +179,10 @@ pub fn enumeration(place: &str, enumeration: &Enum, syntax: Syntax, is_closed: b
     for value in &enumeration.values {
         if let Some(other) = by_number.insert(value.number, &value.name).filter(|_| !allows_aliases) {
             let cause = format!("{other} has the number {} already; choose another, or set allow_alias", value.number);
-            return Err(invalid(place, &value.name, &cause));
+            return Err(invalid(path, &value.name, &cause));
         }
         if taken.contains(value.number) || reserved.contains(value.name.as_str()) {
-            return Err(invalid(place, &value.name, "the name or the number is reserved; choose another"));
+            return Err(invalid(path, &value.name, "the name or the number is reserved; choose another"));
         }
     }
     Ok(())

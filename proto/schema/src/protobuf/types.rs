@@ -164,8 +164,8 @@ impl Types {
             let last = fields.last().map_or(0, |field| field.number as usize);
             message.by_number = vec![u32::MAX; 1 + last.min(4 * fields.len())];
             for (index, field) in fields.iter().enumerate() {
-                if let Some(place) = message.by_number.get_mut(field.number as usize) {
-                    *place = index as u32;
+                if let Some(slot) = message.by_number.get_mut(field.number as usize) {
+                    *slot = index as u32;
                 }
             }
             message.fields.shrink_to_fit();

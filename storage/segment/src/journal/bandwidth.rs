@@ -49,7 +49,7 @@ impl Bandwidth {
     }
 
     /// Records the time of a batch's write and sync.
-    pub fn note_batch(&self, bytes: u64, took: Duration) {
+    pub fn record_write_time(&self, bytes: u64, took: Duration) {
         if bytes as f64 >= FAST_BYTES_PER_SECOND * took.as_secs_f64() {
             *self.credit() = Credit { bytes: CREDIT_BYTES, refused_bytes: 0 };
         }
@@ -68,7 +68,7 @@ mod tests {
             let rounds = (0..8).filter(|_| bandwidth.admits(ROUND_BYTES)).count() as u64;
             if rounds > 0 {
                 let bytes = rounds * ROUND_BYTES;
-                bandwidth.note_batch(bytes, Duration::from_secs_f64(bytes as f64 / bytes_per_second(batch)));
+                bandwidth.record_write_time(bytes, Duration::from_secs_f64(bytes as f64 / bytes_per_second(batch)));
             }
             admitted += rounds;
         }

@@ -31,15 +31,15 @@ impl Journal {
     }
 
     /// Makes rounds durable, as many as the journal accepts.
-    pub fn write(&self, shared: &Arc<Shared>, gathered: Vec<PendingRound>) -> JournalOutcome {
+    pub fn write(&self, shared: &Arc<Shared>, coalesced: Vec<PendingRound>) -> JournalOutcome {
         let mut outcomes = JournalOutcome::default();
-        let (mut files, failed_syncs) = (Vec::with_capacity(gathered.len()), shared.disk.failed_syncs());
-        let wanted: u64 = gathered.iter().map(|one| 3 * ENTRY_BYTES as u64 + one.round.bytes()).sum();
+        let (mut files, failed_syncs) = (Vec::with_capacity(coalesced.len()), shared.disk.failed_syncs());
+        let wanted: u64 = coalesced.iter().map(|one| 3 * ENTRY_BYTES as u64 + one.round.bytes()).sum();
         let mut state = self.state();
         let bytes_max = self.next_batch_bytes_max(&state);
         let mut draft = state.spare.take().unwrap_or_else(Draft::new);
         draft.clear(wanted.min(bytes_max) as usize);
-        for one in gathered {
+        for one in coalesced {
             let log = one.log.id();
             let mut part = one.log.part_of(&one.round);
             let excess = part.take_if(|part| {
@@ -51,7 +51,7 @@ impl Journal {
             }
             let taken = part.and_then(|part| {
                 let Some(held) = state.hold(log, &part, self.files_max) else {
-                    self.note_refusal(shared, &mut state);
+                    self.record_refusal(shared, &mut state);
                     return None;
                 };
                 // After a failure, the log's own sync will report the problem of the file.
@@ -138,7 +138,8 @@ impl Journal {
         match written.and_then(|()| file.sync_data()) {
             Ok(()) => {
                 if let Some(began) = began {
-                    self.bandwidth.note_batch(bytes, shared.threads.now().unwrap_or(began).saturating_sub(began));
+                    self.bandwidth
+                        .record_write_time(bytes, shared.threads.now().unwrap_or(began).saturating_sub(began));
                 }
                 slot.position += bytes;
                 slot.sequence += 1;

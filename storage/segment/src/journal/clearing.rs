@@ -66,7 +66,7 @@ impl Clearing {
         self.pending.iter().any(Option::is_some)
     }
 
-    pub fn note_removed_files(&mut self) {
+    pub fn record_removed_files(&mut self) {
         *self = Self { rotations: self.rotations, has_timer: self.has_timer, ..Self::default() };
     }
 }
@@ -81,7 +81,7 @@ impl Journal {
     }
 
     /// Called when records of a log are deleted. No new entry may have them.
-    pub fn note_deleted(&self, shared: &Arc<Shared>, log: LogId, deleted: Deleted) {
+    pub fn record_deleted(&self, shared: &Arc<Shared>, log: LogId, deleted: Deleted) {
         let state = &mut *self.state();
         let has_had_entries = match deleted {
             Deleted::Log => state.clearing.logs.remove(&log),
@@ -130,7 +130,7 @@ impl Journal {
             return;
         }
         state.clearing.is_removing = true;
-        self.note_ready(&state);
+        self.record_ready(&state);
         drop(state);
         // Under the lock, these syncs would stop all others.
         let mut syncs = self.last_syncs(shared);
@@ -174,11 +174,11 @@ impl Journal {
         }
         let has_files = state.slots.iter().any(|slot| slot.file.is_some());
         if !has_files {
-            state.clearing.note_removed_files();
+            state.clearing.record_removed_files();
         // If one log cannot be synced, the journal goes on working for the others.
         } else if state.sync_all_now(&shared.disk).and_then(|()| state.remove_journal(&shared.disk)).is_err() {
             self.schedule(shared, state, Deleted::Log);
         }
-        self.note_ready(state);
+        self.record_ready(state);
     }
 }

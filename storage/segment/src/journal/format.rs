@@ -172,12 +172,12 @@ pub fn entries(batch: &[u8]) -> Option<Vec<Entry>> {
         let entry = match head[0] {
             KIND_VOID => Entry::Void { log },
             KIND_BYTES => {
-                let (place, after) = rest.split_at_checked(ENTRY_BYTES - VOID_BYTES)?;
-                rest = after.get(u32_at(place, 16) as usize..)?;
+                let (fields, after) = rest.split_at_checked(ENTRY_BYTES - VOID_BYTES)?;
+                rest = after.get(u32_at(fields, 16) as usize..)?;
                 Entry::Bytes {
                     log,
-                    segment: Offset(i64_at(place, 0)),
-                    position: i64_at(place, 8).cast_unsigned(),
+                    segment: Offset(i64_at(fields, 0)),
+                    position: i64_at(fields, 8).cast_unsigned(),
                     data: batch.len() - after.len()..batch.len() - rest.len(),
                 }
             }

@@ -72,7 +72,7 @@ const DESCRIPTORS_PART: usize = 2;
 const REQUESTS_MIN: u32 = 64;
 
 /// The journal files may use at most one in this many bytes of the free disk space.
-const ROOM_PART: u64 = 32;
+const FREE_SPACE_PART: u64 = 32;
 /// With little free space the files are smaller, down to this size. Below it, they would save few syncs.
 const FILE_BYTES_MIN: u64 = 4 * BATCH_BYTES_MAX;
 
@@ -132,7 +132,7 @@ struct State {
     spare: Option<Draft>,
     /// The file system has refused a direct write.
     needs_page_cache: bool,
-    /// See [`Journal::note_refusal`].
+    /// See [`Journal::record_refusal`].
     refusals: usize,
     batches_before_refusals: u64,
     /// Has a further reference for each segment file that is kept open.
@@ -242,7 +242,7 @@ impl Journal {
         })
     }
 
-    fn note_ready(&self, state: &State) {
+    fn record_ready(&self, state: &State) {
         let is_ready = !state.failed && !state.clearing.is_removing && state.has_room(self.batch_bytes_max);
         self.ready.store(is_ready, Ordering::Relaxed);
     }
@@ -266,7 +266,7 @@ impl Journal {
     fn repair(&self, shared: &Arc<Shared>) {
         let disk = &*shared.disk;
         let mut state = self.state();
-        self.note_ready(&state);
+        self.record_ready(&state);
         let full = 1 - state.active;
         if state.failed && !state.closed {
             let _tried_again = state.remove_journal(disk);
@@ -276,12 +276,12 @@ impl Journal {
             // A client that knew the generation could write a record that looks like a batch.
             state.next_generation += shared.threads.now().map_or(0, |now| now.subsec_nanos().into());
             drop(state);
-            let room = match disk.space() {
-                Ok(space) => space.free / ROOM_PART / 2,
+            let usable_space = match disk.space() {
+                Ok(space) => space.free / FREE_SPACE_PART / 2,
                 Err(error) if error.kind() == io::ErrorKind::Unsupported => u64::MAX,
                 Err(_) => 0,
             };
-            let file_bytes = self.file_bytes_max.min(room - room % BLOCK_BYTES);
+            let file_bytes = self.file_bytes_max.min(usable_space - usable_space % BLOCK_BYTES);
             if file_bytes >= self.file_bytes_max.min(FILE_BYTES_MIN) {
                 self.make(disk, file_bytes);
             }
@@ -319,7 +319,7 @@ impl Journal {
                 }
                 state.active = 0;
                 state.file_bytes = file_bytes;
-                self.note_ready(&state);
+                self.record_ready(&state);
             }
             Err(_) => {
                 for name in FILES {
@@ -333,7 +333,7 @@ impl Journal {
     /// truncated or its directory is removed. For a removal, files that cannot be synced are ignored.
     pub fn void(&self, shared: &Arc<Shared>, log: LogId, before: Before) -> io::Result<()> {
         let voided = self.write_void(shared, log, before);
-        self.note_deleted(shared, log, if before == Before::Removal { Deleted::Log } else { Deleted::Records });
+        self.record_deleted(shared, log, if before == Before::Removal { Deleted::Log } else { Deleted::Records });
         voided
     }
 
@@ -376,7 +376,7 @@ impl Journal {
         match written {
             Ok(()) => {
                 state.slots.iter_mut().for_each(|slot| drop(slot.logs.remove(&log)));
-                self.note_ready(&state);
+                self.record_ready(&state);
                 Ok(())
             }
             Err(NotWritten::Unavailable(error)) if before == Before::Cut => Err(error),
@@ -478,7 +478,7 @@ impl State {
         for slot in &mut self.slots {
             *slot = Slot::default();
         }
-        self.clearing.note_removed_files();
+        self.clearing.record_removed_files();
         self.failed = false;
         Ok(())
     }

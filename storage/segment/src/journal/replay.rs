@@ -29,11 +29,11 @@ pub struct Contents {
     /// The generation of each file that begins with a valid batch.
     pub generations: [Option<u64>; 2],
     /// In the order in which they were written.
-    places: BTreeMap<LogId, BTreeMap<Offset, Vec<Place>>>,
+    positions: BTreeMap<LogId, BTreeMap<Offset, Vec<FilePosition>>>,
 }
 
 /// The data of an entry.
-struct Place {
+struct FilePosition {
     in_segment: u64,
     in_journal: u32,
     bytes: u32,
@@ -109,8 +109,8 @@ impl Contents {
         }
         contents.older_first().into_iter().try_for_each(|index| contents.scan(index, only))?;
         if let Some(torn) = contents.torn_by_reuse() {
-            let all = contents.places.values_mut().flat_map(BTreeMap::values_mut);
-            all.for_each(|places| places.retain(|place| usize::from(place.file) != torn));
+            let all = contents.positions.values_mut().flat_map(BTreeMap::values_mut);
+            all.for_each(|positions| positions.retain(|position| usize::from(position.file) != torn));
         }
         Ok(contents)
     }
@@ -166,10 +166,10 @@ impl Contents {
             let Some(entries) = format::entries(batch) else { break };
             for entry in entries {
                 match entry {
-                    Entry::Void { log } => drop(self.places.remove(&log)),
+                    Entry::Void { log } => drop(self.positions.remove(&log)),
                     Entry::Bytes { log, .. } if only.is_some_and(|only| !only.contains(&log)) => {}
                     Entry::Bytes { log, segment, position, data } => {
-                        self.places.entry(log).or_default().entry(segment).or_default().push(Place {
+                        self.positions.entry(log).or_default().entry(segment).or_default().push(FilePosition {
                             in_segment: position,
                             in_journal: (at + data.start as u64) as u32,
                             bytes: data.len() as u32,
@@ -234,12 +234,12 @@ impl Contents {
 
     /// Writes the entries to their segments, durably. Returns the logs for which that has failed.
     pub fn apply(&self, disk: &dyn Disk) -> BTreeMap<LogId, io::Error> {
-        let mut segments = self.places.iter().flat_map(|(log, all)| all.iter().map(|one| (*log, one))).peekable();
+        let mut segments = self.positions.iter().flat_map(|(log, all)| all.iter().map(|one| (*log, one))).peekable();
         let mut failures = BTreeMap::new();
         while segments.peek().is_some() {
             let mut written = Vec::new();
-            while let Some(&(log, (base, places))) = segments.peek().filter(|_| written.len() < OPEN_MAX) {
-                match self.write(disk, log, *base, places) {
+            while let Some(&(log, (base, positions))) = segments.peek().filter(|_| written.len() < OPEN_MAX) {
+                match self.write(disk, log, *base, positions) {
                     Ok(file) => written.extend(file.map(|file| (log, file))),
                     Err(error) if Shortage::of(&error) == Some(Shortage::Descriptors) && !written.is_empty() => break,
                     Err(error) => drop(failures.insert(log, error)),
@@ -257,23 +257,23 @@ impl Contents {
         disk: &dyn Disk,
         log: LogId,
         base: Offset,
-        places: &[Place],
+        positions: &[FilePosition],
     ) -> io::Result<Option<Arc<dyn DiskFile>>> {
         let file = match disk.open(&PathBuf::from(log.to_string()).join(SegmentFile::name(base))) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             file => file?,
         };
         let mut data = Vec::new();
-        for place in places {
-            let index = usize::from(place.file);
+        for position in positions {
+            let index = usize::from(position.file);
             let journal = self.files[index].as_ref().expect("the entry was read from it");
-            data.resize(place.bytes as usize, 0);
-            read_full(&*journal.file, &mut data, place.in_journal.into(), Wait::Yes)?;
-            if crc32c(&data) != place.crc {
-                let what = format!("{} has changed at byte {} since it was checked", FILES[index], place.in_journal);
+            data.resize(position.bytes as usize, 0);
+            read_full(&*journal.file, &mut data, position.in_journal.into(), Wait::Yes)?;
+            if crc32c(&data) != position.crc {
+                let what = format!("{} has changed at byte {} since it was checked", FILES[index], position.in_journal);
                 return Err(io::Error::other(what));
             }
-            write_all(&*file, &data, place.in_segment)?;
+            write_all(&*file, &data, position.in_segment)?;
         }
         file.write_back(WHOLE_FILE);
         Ok(Some(file))
@@ -306,7 +306,13 @@ mod tests {
 
     /// The lengths of the valid entries.
     fn lengths(files: &[&[Vec<u8>]]) -> Vec<u32> {
-        read(files).places.get(&LOG).into_iter().flat_map(|it| &it[&Offset(40)]).map(|place| place.bytes).collect()
+        read(files)
+            .positions
+            .get(&LOG)
+            .into_iter()
+            .flat_map(|it| &it[&Offset(40)])
+            .map(|position| position.bytes)
+            .collect()
     }
 
     #[test]

@@ -275,7 +275,7 @@ impl Journal {
 
     /// Counts a round for which no descriptor was left. After as many as there are descriptors, the files without a recent
     /// round are synced and closed. Otherwise idle logs would keep the busy ones out for ever.
-    pub(super) fn note_refusal(&self, shared: &Arc<Shared>, state: &mut State) {
+    pub(super) fn record_refusal(&self, shared: &Arc<Shared>, state: &mut State) {
         state.refusals += 1;
         if state.refusals < self.files_max {
             return;
@@ -308,7 +308,7 @@ impl Journal {
                 // The remaining files are synced at a later request.
                 return;
             }
-            self.note_ready(&state);
+            self.record_ready(&state);
         }
     }
 
@@ -325,7 +325,7 @@ impl Journal {
         let mut state = self.state();
         if state.entered(log).any(|entered| !entered.is_replayed) {
             state.replay(&shared.disk, &[log].into())?;
-            self.note_ready(&state);
+            self.record_ready(&state);
         }
         Ok(())
     }

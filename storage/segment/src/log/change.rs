@@ -272,7 +272,7 @@ impl SegmentLog {
             self.shared.disk.sync_dir(&self.dir)?;
             self.shorten(segment, *end, log_end)?;
         }
-        self.loans.note_truncation(log_end);
+        self.loans.record_truncation(log_end);
         if steps > 1 {
             self.change_control(&mut directory, |control| control.intent = None)?;
         }
@@ -290,7 +290,7 @@ impl SegmentLog {
             control.intent = Some(Intent::Reset);
         })?;
         self.remove_segments(&directory, removed)?;
-        self.loans.note_truncation(start);
+        self.loans.record_truncation(start);
         self.change_control(&mut directory, |control| control.intent = None)
     }
 

@@ -42,7 +42,7 @@ const WINDOW_BYTES_MAX: u64 = 4 << 20;
 const WINDOWS_MAX: usize = 256;
 
 /// All windows together take at most one in this many bytes of the free space.
-const ROOM_PART: u64 = 16;
+const FREE_SPACE_PART: u64 = 16;
 
 static WRITES: AtomicU64 = AtomicU64::new(0);
 
@@ -188,7 +188,7 @@ impl SegmentLog {
             return Ok(false);
         }
 
-        segment.note_padding();
+        segment.record_padding();
         self.extend_window(addition, padded_end, &mut file_end.window);
         // The kernel removes each page that the write touches from its cache. A page can have earlier runs, too.
         self.inner().recent_runs.clear();
@@ -229,7 +229,7 @@ impl SegmentLog {
         if end <= padded_end {
             return;
         }
-        let affordable = self.shared.space_budget.estimate_left() / ROOM_PART / WINDOW_BYTES_MAX;
+        let affordable = self.shared.space_budget.estimate_left() / FREE_SPACE_PART / WINDOW_BYTES_MAX;
         let windows_max = affordable.min(WINDOWS_MAX as u64) as usize;
         let Some(permit) = self.shared.direct.windows.enter(windows_max) else { return };
         // Without the space, the writes are slower but still correct. A failure is not repeated within the window.

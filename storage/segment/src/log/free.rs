@@ -77,7 +77,7 @@ impl SegmentLog {
             (View::from(first), first.freed_bytes)
         };
         let entries = self.all_entries(&view, Wait::Yes).map_err(as_io)?;
-        let kept = block_of(&entries, start + -1).map_or(0, |place| entries[place].position);
+        let kept = block_of(&entries, start + -1).map_or(0, |index| entries[index].position);
         let may_be_in_sockets = view.file.base < self.loans.sent_end().max(self.opened_end);
         let alignment = if may_be_in_sockets { PAGE_BYTES_MAX } else { ALIGNMENT };
         let upto = kept - kept % alignment;

@@ -16,7 +16,7 @@ use crate::salvage::{STAND_IN, STAND_IN_BYTES};
 use crate::scan::Frames;
 use chronik_base::ids::Offset;
 use chronik_base::wal::Chunk;
-use chronik_base::wal::repair::{Damage, Inspected, Remains, Repairable, Rewrite};
+use chronik_base::wal::repair::{CorruptData, Damage, Inspected, Repairable, Rewrite};
 use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::sync::Arc;
@@ -112,12 +112,14 @@ impl SegmentLog {
         bytes: usize,
     ) -> io::Result<Result<(Chunk, u64), Damage>> {
         let (from, open) = (range.start, || self.shared.disk.open(&piece.file.path()));
-        let damaged = |end, remains| Ok(Err(Damage { offsets: from..end, remains }));
+        let damaged = |end, corrupt_data| Ok(Err(Damage { offsets: from..end, corrupt_data }));
         let device = match open().or_else(|_| open()) {
             Ok(file) => Device { file, has_failed: false.into() },
             Err(error) if Shortage::of(&error).is_some() => return Err(error),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return damaged(piece.log_end, Remains::Nothing),
-            Err(_) => return damaged(piece.log_end, Remains::Unreadable),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return damaged(piece.log_end, CorruptData::Nothing);
+            }
+            Err(_) => return damaged(piece.log_end, CorruptData::Unreadable),
         };
         let known =
             self.handle(&piece.file, Wait::Yes).and_then(|handle| self.position_of(piece, &handle, from, Wait::Yes));
@@ -128,9 +130,9 @@ impl SegmentLog {
         }
         let is_next = |header: &FrameHeader| from < header.next_offset && header.next_offset <= piece.log_end;
         let searched = self.block_position(piece, from).unwrap_or(0)..piece.end.data;
-        let (end, remains) = match find_frame(&device, searched, piece.file.salt, Wait::Yes, is_next)? {
-            None => (piece.log_end, Remains::Unknown),
-            Some((_, header)) if header.previous_end > from => (header.previous_end, Remains::Unknown),
+        let (end, corrupt_data) = match find_frame(&device, searched, piece.file.salt, Wait::Yes, is_next)? {
+            None => (piece.log_end, CorruptData::Unknown),
+            Some((_, header)) if header.previous_end > from => (header.previous_end, CorruptData::Unknown),
             Some((position, header)) => {
                 if let Some(intact) = read_intact(&device, piece, position, &range, bytes)? {
                     return Ok(Ok(intact));
@@ -139,12 +141,14 @@ impl SegmentLog {
                 let mut payload = vec![0; span.end().min(piece.end.data).saturating_sub(span.payload) as usize];
                 read_full(&device, &mut payload, span.payload, Wait::Yes)?;
                 match payload == STAND_IN {
-                    true => (header.next_offset, Remains::Nothing),
-                    false => (header.next_offset, Remains::Run { bytes: payload.into(), checksum: header.payload_crc }),
+                    true => (header.next_offset, CorruptData::Nothing),
+                    false => {
+                        (header.next_offset, CorruptData::Run { bytes: payload.into(), checksum: header.payload_crc })
+                    }
                 }
             }
         };
-        damaged(end, if device.has_failed.into_inner() { Remains::Unreadable } else { remains })
+        damaged(end, if device.has_failed.into_inner() { CorruptData::Unreadable } else { corrupt_data })
     }
 
     fn block_position(&self, piece: &Piece, from: Offset) -> Option<u64> {

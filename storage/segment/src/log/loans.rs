@@ -81,7 +81,7 @@ impl Loans {
     }
 
     /// The log's files no longer have the runs from `end` on.
-    pub(super) fn note_truncation(&self, end: Offset) {
+    pub(super) fn record_truncation(&self, end: Offset) {
         let mut state = self.state();
         state.sent_end = state.sent_end.min(end);
     }

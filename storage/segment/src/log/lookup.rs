@@ -155,8 +155,8 @@ fn greatest(timestamps: impl Iterator<Item = Timestamp>) -> Timestamp {
 }
 
 /// File range of the block whose entry is at index `place`.
-pub(super) fn block_range(entries: &[Entry], place: usize, bytes: u64) -> Range<u64> {
-    entries[place].position..entries.get(place + 1).map_or(bytes, |next| next.position)
+pub(super) fn block_range(entries: &[Entry], index: usize, bytes: u64) -> Range<u64> {
+    entries[index].position..entries.get(index + 1).map_or(bytes, |next| next.position)
 }
 
 impl SegmentLog {
@@ -335,12 +335,12 @@ impl SegmentLog {
             return Ok(Some(if last.end > start { whole } else { nothing }));
         }
         let (view, first_previous_end, freed_bytes) = (View::from(last), last.first_previous_end, last.freed_bytes);
-        let before = segments.checked_sub(2).map(|place| (inner.segments[place].end, inner.segments[place].last_epoch));
+        let before = segments.checked_sub(2).map(|index| (inner.segments[index].end, inner.segments[index].last_epoch));
         drop(inner);
 
         let mut entries = self.all_entries(&view, Wait::Yes)?;
-        let place = block_of(&entries, from + -1).unwrap_or(0);
-        let runs = self.runs_in(&view.file, block_range(&entries, place, view.boundary.header), Wait::Yes)?;
+        let index = block_of(&entries, from + -1).unwrap_or(0);
+        let runs = self.runs_in(&view.file, block_range(&entries, index, view.boundary.header), Wait::Yes)?;
         let kept: Vec<_> = runs.into_iter().take_while(|run| run.base < from).collect();
         if let (true, Some((end, last_epoch))) = (kept.is_empty(), before.filter(|(end, _)| *end > start)) {
             // The segment has replaced others and begins with a gap.
@@ -354,15 +354,15 @@ impl SegmentLog {
         }
         let live =
             |runs: &[RunInfo]| greatest(runs.iter().filter(|run| run.next_offset > start).map(|run| run.max_timestamp));
-        let first_live = block_of(&entries, start).unwrap_or(0).min(place);
-        let between = greatest(entries[..place].iter().skip(first_live + 1).map(|entry| entry.max_timestamp));
+        let first_live = block_of(&entries, start).unwrap_or(0).min(index);
+        let between = greatest(entries[..index].iter().skip(first_live + 1).map(|entry| entry.max_timestamp));
         let mut live_max_timestamp = live(&kept).max(between);
-        if first_live < place {
+        if first_live < index {
             let range = block_range(&entries, first_live, view.boundary.header);
             live_max_timestamp = live_max_timestamp.max(live(&self.runs_in(&view.file, range, Wait::Yes)?));
         }
-        entries.truncate(place + 1);
-        entries[place].max_timestamp = greatest(kept.iter().map(|run| run.max_timestamp));
+        entries.truncate(index + 1);
+        entries[index].max_timestamp = greatest(kept.iter().map(|run| run.max_timestamp));
         let part = Segment {
             file: view.file,
             end: last.next_offset,
@@ -418,10 +418,10 @@ impl SegmentLog {
         start: Offset,
     ) -> Result<(Option<LeaderEpoch>, Timestamp), LookupError> {
         let entries = self.all_entries(view, Wait::Yes)?;
-        let place = block_of(&entries, start + -1).unwrap_or(0);
-        let runs = self.runs_in(&view.file, block_range(&entries, place, view.boundary.header), Wait::Yes)?;
+        let index = block_of(&entries, start + -1).unwrap_or(0);
+        let runs = self.runs_in(&view.file, block_range(&entries, index, view.boundary.header), Wait::Yes)?;
         let epoch = runs.iter().take_while(|run| run.base < start).last().map(|run| run.epoch);
-        let rest = entries[place + 1..].iter().map(|entry| entry.max_timestamp);
+        let rest = entries[index + 1..].iter().map(|entry| entry.max_timestamp);
         let live = runs.iter().filter(|run| run.next_offset > start).map(|run| run.max_timestamp);
         Ok((epoch, greatest(live.chain(rest))))
     }

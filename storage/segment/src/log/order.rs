@@ -88,7 +88,7 @@ impl SegmentLog {
         let Some(last) = inner.segments.back_mut() else {
             unreachable!("a segment was added above if there was none");
         };
-        let info = RunInfo::of(&run, last.boundary.place(payload_bytes, begins_table));
+        let info = RunInfo::of(&run, last.boundary.next_span(payload_bytes, begins_table));
         last.push(info);
         let segment = last.file.clone();
         inner.offsets.end = run.next_offset;

@@ -57,7 +57,7 @@ pub(super) struct Preallocation {
 
 impl Preallocation {
     /// Records that a sync of this many bytes begins.
-    pub(super) fn note_round(&mut self, bytes: u64) {
+    pub(super) fn record_round(&mut self, bytes: u64) {
         self.small_rounds = match bytes {
             0 => self.small_rounds,
             1..=SMALL_BYTES => self.small_rounds.saturating_add(1),
@@ -66,7 +66,7 @@ impl Preallocation {
     }
 
     /// Records that the journal has made a round durable. Zeros do not make such a sync faster.
-    pub(super) fn note_journal(&mut self) {
+    pub(super) fn record_journal_round(&mut self) {
         self.small_rounds = 0;
     }
 

@@ -147,7 +147,7 @@ enum RunPosition {
 /// Range to read from a file. It is created under the lock and used without it.
 pub(super) struct Piece {
     pub file: Arc<SegmentFile>,
-    place: RunPosition,
+    position: RunPosition,
     /// End of the frames that the file contains.
     pub end: Boundary,
     pub has_tables: bool,
@@ -163,7 +163,7 @@ pub(super) struct Piece {
 impl Piece {
     /// Whether the index file must be read to find the first run.
     pub fn lacks_index(&self, handle: &Handle) -> bool {
-        matches!(self.place, RunPosition::Covered(_)) && handle.entries().is_none()
+        matches!(self.position, RunPosition::Covered(_)) && handle.entries().is_none()
     }
 }
 
@@ -209,42 +209,39 @@ impl SegmentLog {
 
     pub(super) fn try_read(&self, range: ReadRange, wait: Wait) -> Try<Chunk> {
         let chunk = Chunk { base: range.from, next_offset: range.from, ..Chunk::default() };
-        let mut gathered = ReadBuilder { range, chunk };
+        let mut builder = ReadBuilder { range, chunk };
         for _ in 0..ATTEMPTS_MAX {
-            let piece = match self.next_step(&mut gathered) {
-                Ok(Step::Finished) => return Try::Answer(Ok(gathered.chunk)),
+            let piece = match self.next_step(&mut builder) {
+                Ok(Step::Finished) => return Try::Answer(Ok(builder.chunk)),
                 Ok(Step::Read(piece)) => piece,
-                Err(_) if !gathered.is_empty() => return Try::Answer(Ok(gathered.chunk)),
+                Err(_) if !builder.is_empty() => return Try::Answer(Ok(builder.chunk)),
                 Err(error) => return Try::Answer(Err(error)),
             };
-            match self.read_piece(&piece, &mut gathered, wait) {
+            match self.read_piece(&piece, &mut builder, wait) {
                 Ok(true) => {}
-                Ok(false) => return Try::Answer(Ok(gathered.chunk)),
+                Ok(false) => return Try::Answer(Ok(builder.chunk)),
                 // The data collected before the error is valid.
-                Err(_) if !gathered.is_empty() => return Try::Answer(Ok(gathered.chunk)),
+                Err(_) if !builder.is_empty() => return Try::Answer(Ok(builder.chunk)),
                 Err(LookupError::Stale) => {}
                 // The start has moved during the read, and freed space reads as zeros.
                 Err(LookupError::Damaged(_)) if range.from < self.inner().offsets.start => {}
                 Err(error) => return Err(error).into(),
             }
         }
-        if gathered.is_empty() { Err(LookupError::Stale).into() } else { Try::Answer(Ok(gathered.chunk)) }
+        if builder.is_empty() { Err(LookupError::Stale).into() } else { Try::Answer(Ok(builder.chunk)) }
     }
 
     /// Adds the runs that the tail contains, or returns the range to read before them.
-    fn next_step(&self, gathered: &mut ReadBuilder) -> Answer<Step> {
+    fn next_step(&self, builder: &mut ReadBuilder) -> Answer<Step> {
         let inner = self.inner();
         if inner.closing.closed {
             return Err(WalError::Closed);
         }
-        let from = gathered.chunk.next_offset;
+        let from = builder.chunk.next_offset;
         if from < inner.offsets.start || from > inner.offsets.end {
             return Err(inner.out_of_range());
         }
-        if from == inner.offsets.end
-            || from >= gathered.range.upto
-            || !gathered.is_empty() && gathered.bytes_left() == 0
-        {
+        if from == inner.offsets.end || from >= builder.range.upto || !builder.is_empty() && builder.bytes_left() == 0 {
             return Ok(Step::Finished);
         }
         if inner.failed.is_some() && from >= inner.offsets.written_end {
@@ -253,26 +250,26 @@ impl SegmentLog {
         }
         if inner.tail.covers(from) {
             for run in inner.tail.past(from) {
-                if !gathered.takes(run.info.next_offset, run.payload.len()) {
+                if !builder.takes(run.info.next_offset, run.payload.len()) {
                     break;
                 }
-                gathered.advance(run.info.base, run.info.next_offset);
-                gathered.chunk.bytes.append(run.payload.clone());
+                builder.advance(run.info.base, run.info.next_offset);
+                builder.chunk.bytes.append(run.payload.clone());
             }
             return Ok(Step::Finished);
         }
         let Some(piece) = inner.piece(from) else { return Ok(Step::Finished) };
-        let upto = gathered.range.upto;
+        let upto = builder.range.upto;
         // A limit within the tail is near the end of the file.
         let segment = (upto < piece.log_end && !inner.tail.covers(upto)).then(|| inner.segment_of(piece.file.number));
-        Ok(Step::Read(Piece { limit: segment.flatten().map(|segment| place_of(segment, upto)), ..piece }))
+        Ok(Step::Read(Piece { limit: segment.flatten().map(|segment| first_run_position(segment, upto)), ..piece }))
     }
 
     /// Adds runs from the file. Returns whether to continue.
-    fn read_piece(&self, piece: &Piece, gathered: &mut ReadBuilder, wait: Wait) -> Result<bool, LookupError> {
+    fn read_piece(&self, piece: &Piece, builder: &mut ReadBuilder, wait: Wait) -> Result<bool, LookupError> {
         let handle = self.handle(&piece.file, wait)?;
-        let position = self.position_of(piece, &handle, gathered.chunk.next_offset, wait)?;
-        self.read_frames(piece, &handle, position, gathered, wait)
+        let position = self.position_of(piece, &handle, builder.chunk.next_offset, wait)?;
+        self.read_frames(piece, &handle, position, builder, wait)
     }
 
     /// Position of the first frame that extends past `from`.
@@ -284,20 +281,20 @@ impl SegmentLog {
         wait: Wait,
     ) -> Result<u64, LookupError> {
         let within = |range| self.find_in(piece, handle, range, from, wait).map(|found| found.map(|span| span.header));
-        let found = match &piece.place {
+        let found = match &piece.position {
             RunPosition::At(position) => Some(*position),
             RunPosition::Within(range) => within(range.clone())?,
             &RunPosition::Covered(bytes) => {
                 let entries = self.entries(&piece.file, handle, bytes, wait)?;
-                let place = block_of(&entries, from).unwrap_or(0);
-                match within(block_range(&entries, place, bytes))? {
-                    None if place + 1 < entries.len() => within(block_range(&entries, place + 1, bytes))?,
+                let index = block_of(&entries, from).unwrap_or(0);
+                match within(block_range(&entries, index, bytes))? {
+                    None if index + 1 < entries.len() => within(block_range(&entries, index + 1, bytes))?,
                     found => found,
                 }
             }
         };
         // `from` lies in an offset gap at the end of the block, so the run is the first one of the next block.
-        Ok(match (found, &piece.place) {
+        Ok(match (found, &piece.position) {
             (Some(position), _) => position,
             (None, RunPosition::Within(range)) => range.end,
             (None, RunPosition::Covered(bytes)) => *bytes,
@@ -335,21 +332,21 @@ impl SegmentLog {
         piece: &Piece,
         handle: &Handle,
         position: u64,
-        gathered: &mut ReadBuilder,
+        builder: &mut ReadBuilder,
         wait: Wait,
     ) -> Result<bool, LookupError> {
         if position >= piece.end.header {
             return Err(LookupError::Stale);
         }
         if !piece.has_tables {
-            return self.read_window(piece, handle, Window { at: position, bytes: &[] }, position, gathered, wait);
+            return self.read_window(piece, handle, Window { at: position, bytes: &[] }, position, builder, wait);
         }
         // The payloads of earlier runs may lie between the table and the first payload that is needed.
         let mut table = [0; TABLE_BYTES];
         let read = read_full(&*handle.file, &mut table, position, wait)?;
         let first = FrameHeader::decode(&table[..read], piece.file.salt).map(|header| header.span(position));
         let at = first.map_or(position, |first| first.added().start.min(piece.end.data));
-        self.read_window(piece, handle, Window { at: position, bytes: &table[..read] }, at, gathered, wait)
+        self.read_window(piece, handle, Window { at: position, bytes: &table[..read] }, at, builder, wait)
     }
 
     /// Reads from `at` on, and adds the frames that begin with `table`. It has their headers that lie before `at`.
@@ -359,21 +356,21 @@ impl SegmentLog {
         handle: &Handle,
         table: Window<'_>,
         at: u64,
-        gathered: &mut ReadBuilder,
+        builder: &mut ReadBuilder,
         wait: Wait,
     ) -> Result<bool, LookupError> {
         let file = &piece.file;
-        let bytes_left = gathered.bytes_left();
+        let bytes_left = builder.bytes_left();
         let headers = if piece.has_tables { HEADERS_BYTES } else { bytes_left.clamp(HEADERS_BYTES_MIN, HEADERS_BYTES) };
         let wanted = bytes_left.saturating_add(bytes_left / 16 + headers);
         let mut bytes = wanted.min(piece.end.data - at);
         if piece.has_large_runs
-            && let Some(end) = end_of_large_runs(piece, handle, table.at, gathered)
+            && let Some(end) = end_of_large_runs(piece, handle, table.at, builder)
         {
             bytes = bytes.min(end.saturating_sub(at).max(HEADER_BYTES as u64));
         }
         if bytes > SCRATCH_BYTES as u64 {
-            match self.position_of_limit(piece, handle, gathered.range.upto, at + bytes, wait) {
+            match self.position_of_limit(piece, handle, builder.range.upto, at + bytes, wait) {
                 Ok(Some(limit)) => bytes = bytes.min(limit.saturating_sub(at).max(HEADER_BYTES as u64)),
                 Err(LookupError::WouldBlock) => return Err(LookupError::WouldBlock),
                 // The wanted frames may be readable although later ones are not.
@@ -381,7 +378,7 @@ impl SegmentLog {
             }
         }
         loop {
-            let find = |bytes: &[u8]| self.find_frames(piece, table, Window { at, bytes }, gathered);
+            let find = |bytes: &[u8]| self.find_frames(piece, table, Window { at, bytes }, builder);
             let (frames, buffer) = if bytes <= SCRATCH_BYTES as u64 {
                 // Copying only the frames that fit keeps the memory for many small answers low.
                 with_scratch(|scratch| {
@@ -396,7 +393,7 @@ impl SegmentLog {
             };
             if let Some(last) = frames.last {
                 let (end, mut inner) = (last.after(), self.inner());
-                if inner.layout() != piece.layout || gathered.chunk.next_offset < inner.offsets.start {
+                if inner.layout() != piece.layout || builder.chunk.next_offset < inner.offsets.start {
                     // The frames may be those of another file. Or they were freed or truncated since.
                     return Err(LookupError::Stale);
                 }
@@ -405,32 +402,32 @@ impl SegmentLog {
                 inner.put_bookmark(frames.next_offset, file.number, end.header);
                 drop(inner);
                 let more = frames.more;
-                gathered.add(frames, buffer);
+                builder.add(frames, buffer);
                 return Ok(more);
             }
             // The buffer does not contain a whole frame: it is too small, or the file or the page cache contains less
             // than expected.
             let Some(header) = FrameHeader::decode(if at > table.at { table.bytes } else { &buffer }, file.salt) else {
-                return Err(self.short(piece, gathered, wait));
+                return Err(self.short(piece, builder, wait));
             };
-            if !gathered.takes(header.next_offset, header.payload_bytes as usize) {
+            if !builder.takes(header.next_offset, header.payload_bytes as usize) {
                 return Ok(false);
             }
             // Also refuses a header that claims more bytes than the file has, before memory is allocated for it.
             let end = header.span(table.at).end();
             if at + bytes >= end || end > piece.end.data {
-                return Err(self.short(piece, gathered, wait));
+                return Err(self.short(piece, builder, wait));
             }
             bytes = end - at;
         }
     }
 
     /// Handles a read that returned less than the file must contain.
-    fn short(&self, piece: &Piece, gathered: &ReadBuilder, wait: Wait) -> LookupError {
+    fn short(&self, piece: &Piece, builder: &ReadBuilder, wait: Wait) -> LookupError {
         match wait {
             Wait::No => LookupError::WouldBlock,
             Wait::Yes if self.inner().layout() != piece.layout => LookupError::Stale,
-            Wait::Yes => LookupError::Damaged(gathered.chunk.next_offset),
+            Wait::Yes => LookupError::Damaged(builder.chunk.next_offset),
         }
     }
 
@@ -440,16 +437,16 @@ impl SegmentLog {
         piece: &Piece,
         table: Window<'_>,
         window: Window<'_>,
-        gathered: &ReadBuilder,
+        builder: &ReadBuilder,
     ) -> Result<Frames, LookupError> {
         let mut frames = Frames {
             payloads: SmallVec::new(),
-            base: gathered.chunk.next_offset,
-            next_offset: gathered.chunk.next_offset,
+            base: builder.chunk.next_offset,
+            next_offset: builder.chunk.next_offset,
             last: None,
             more: true,
         };
-        let mut bytes_left = gathered.bytes_left() as usize;
+        let mut bytes_left = builder.bytes_left() as usize;
         // Payloads ascend from here.
         let mut next = Boundary { header: table.at, data: window.at, slots: 0 };
         while next.header < piece.end.header {
@@ -467,8 +464,8 @@ impl SegmentLog {
             };
             let span = header.span(next.header);
             let payload = (span.payload - window.at) as usize..(span.end() - window.at) as usize;
-            let is_first = gathered.is_empty() && frames.last.is_none();
-            if !takes(&gathered.range, bytes_left, is_first, header.next_offset, payload.len()) {
+            let is_first = builder.is_empty() && frames.last.is_none();
+            if !takes(&builder.range, bytes_left, is_first, header.next_offset, payload.len()) {
                 frames.more = false;
                 break;
             }
@@ -508,13 +505,13 @@ impl SegmentLog {
 
 /// Position of the first payload that the answer does not take, if all runs from `position` up to it are large. Without this, a read
 /// would also copy the beginning of that payload, which can be as long as the answer.
-fn end_of_large_runs(piece: &Piece, handle: &Handle, mut position: u64, gathered: &ReadBuilder) -> Option<u64> {
-    let (mut bytes_left, mut is_first) = (gathered.bytes_left() as usize, gathered.is_empty());
+fn end_of_large_runs(piece: &Piece, handle: &Handle, mut position: u64, builder: &ReadBuilder) -> Option<u64> {
+    let (mut bytes_left, mut is_first) = (builder.bytes_left() as usize, builder.is_empty());
     let mut headers = Headers::new(HEADER_BYTES);
     while position < piece.end.header {
         let header = headers.at(&*handle.file, position, piece.file.salt)?;
         let (span, bytes) = (header.span(position), header.payload_bytes as usize);
-        if !takes(&gathered.range, bytes_left, is_first, header.next_offset, bytes) {
+        if !takes(&builder.range, bytes_left, is_first, header.next_offset, bytes) {
             return Some(span.payload);
         }
         if header.payload_bytes <= TABLE_RUN_BYTES_MAX {
@@ -526,9 +523,9 @@ fn end_of_large_runs(piece: &Piece, handle: &Handle, mut position: u64, gathered
 }
 
 /// Position of the first run in a segment that extends past `from`.
-fn place_of(segment: &Segment, from: Offset) -> RunPosition {
+fn first_run_position(segment: &Segment, from: Offset) -> RunPosition {
     match block_of(&segment.recent, from) {
-        Some(place) => RunPosition::Within(block_range(&segment.recent, place, segment.boundary.header)),
+        Some(index) => RunPosition::Within(block_range(&segment.recent, index, segment.boundary.header)),
         None if segment.covered_bytes > 0 => RunPosition::Covered(segment.covered_bytes),
         None => RunPosition::At(0),
     }
@@ -537,11 +534,11 @@ fn place_of(segment: &Segment, from: Offset) -> RunPosition {
 impl super::Inner {
     /// The file range to read for the run at `from`, which is not in the tail.
     pub(super) fn piece(&self, from: Offset) -> Option<Piece> {
-        let place = self.segments.partition_point(|segment| segment.end <= from);
-        let segment = self.segments.get(place)?;
+        let index = self.segments.partition_point(|segment| segment.end <= from);
+        let segment = self.segments.get(index)?;
         Some(Piece {
             file: segment.file.clone(),
-            place: self.bookmark(segment, from).map_or_else(|| place_of(segment, from), RunPosition::At),
+            position: self.bookmark(segment, from).map_or_else(|| first_run_position(segment, from), RunPosition::At),
             end: self.on_disk(segment),
             has_tables: self.values.tables == Tables::Yes,
             has_large_runs: self.reads.large_runs,
@@ -552,14 +549,14 @@ impl super::Inner {
     }
 
     fn bookmark(&self, segment: &Segment, from: Offset) -> Option<u64> {
-        let here = |mark: &&Bookmark| mark.offset == from && mark.segment == segment.file.number;
-        self.reads.bookmarks.iter().find(here).map(|mark| mark.position)
+        let here = |bookmark: &&Bookmark| bookmark.offset == from && bookmark.segment == segment.file.number;
+        self.reads.bookmarks.iter().find(here).map(|bookmark| bookmark.position)
     }
 
     /// Remembers the position at which a reader will continue. The log must not have been truncated since the position
     /// was found.
     pub(super) fn put_bookmark(&mut self, offset: Offset, segment: u64, position: u64) {
-        self.reads.bookmarks.retain(|mark| mark.offset != offset);
+        self.reads.bookmarks.retain(|bookmark| bookmark.offset != offset);
         if self.reads.bookmarks.len() == BOOKMARKS_MAX {
             self.reads.bookmarks.pop_front();
         }

@@ -28,7 +28,7 @@ use crate::journal::Before;
 use crate::salvage::{STAND_IN, STAND_IN_CHECKSUM, stand_in};
 use crate::segment::{RunInfo, SegmentFile};
 use chronik_base::ids::{LeaderEpoch, Offset};
-use chronik_base::wal::repair::{Damage, Remains, Rewrite};
+use chronik_base::wal::repair::{CorruptData, Damage, Rewrite};
 use chronik_base::wal::{Cause, Replacement, Run, WalError};
 use std::io;
 use std::ops::Range;
@@ -72,16 +72,16 @@ impl Inner {
     }
 
     /// Index of the first of these segments, if all of them are still in the log.
-    fn place_of_all(&self, old: &[Arc<SegmentFile>]) -> Option<usize> {
+    fn index_of_all(&self, old: &[Arc<SegmentFile>]) -> Option<usize> {
         let first = old.first()?.number;
-        let place = self.segments.iter().position(|segment| segment.file.number == first)?;
-        let there = self.segments.range(place..).take(old.len()).map(|segment| segment.file.number);
-        there.eq(old.iter().map(|file| file.number)).then_some(place)
+        let index = self.segments.iter().position(|segment| segment.file.number == first)?;
+        let there = self.segments.range(index..).take(old.len()).map(|segment| segment.file.number);
+        there.eq(old.iter().map(|file| file.number)).then_some(index)
     }
 
-    /// Like [`Self::place_of_all`]. `None` also if the log is closed or has failed, or if a truncation is not done yet.
+    /// Like [`Self::index_of_all`]. `None` also if the log is closed or has failed, or if a truncation is not done yet.
     fn may_replace(&self, old: &[Arc<SegmentFile>]) -> Option<usize> {
-        self.place_of_all(old).filter(|_| self.check_open().is_ok() && self.writer.cuts_pending == 0)
+        self.index_of_all(old).filter(|_| self.check_open().is_ok() && self.writer.cuts_pending == 0)
     }
 
     fn end_replacing(&mut self) {
@@ -208,14 +208,14 @@ impl SegmentLog {
                 return Err(InstallError::Unchanged(error));
             }
         }
-        let Some(place) = inner.place_of_all(&new.old) else {
+        let Some(index) = inner.index_of_all(&new.old) else {
             unreachable!("segments only change under the lock that is held since they were found");
         };
         let segment = new.draft.take_renamed();
         let begins_below_start = segment.file.base < inner.offsets.start;
         inner.recent_runs.forget_below(new.end);
-        inner.segments.drain(place..place + new.old.len());
-        inner.segments.insert(place, segment);
+        inner.segments.drain(index..index + new.old.len());
+        inner.segments.insert(index, segment);
         inner.segments_changed();
         // The tail has the replaced runs with their old positions. All of them are written, because they are durable.
         let (freed, evicted) = inner.tail.evict(new.end, u64::MAX);
@@ -247,8 +247,8 @@ impl SegmentLog {
     fn keep_files(&self, old: &[Arc<SegmentFile>], is_repair: bool) -> Result<(), InstallError> {
         let views: Vec<View> = {
             let inner = self.inner();
-            let Some(place) = inner.may_replace(old) else { return Err(InstallError::Unchanged(changed())) };
-            inner.segments.range(place..place + old.len()).map(View::from).collect()
+            let Some(index) = inner.may_replace(old) else { return Err(InstallError::Unchanged(changed())) };
+            inner.segments.range(index..index + old.len()).map(View::from).collect()
         };
         let mut files = Vec::new();
         for view in &views {
@@ -326,7 +326,7 @@ impl NewSegment {
             return Err(WalError::Io(Cause::new(format!("a run may hold at most {run_bytes_max} bytes"))));
         }
         let payload_bytes = run.bytes.len() as u32;
-        let span = segment.boundary.place(payload_bytes, self.has_tables && log.suits_table(payload_bytes));
+        let span = segment.boundary.next_span(payload_bytes, self.has_tables && log.suits_table(payload_bytes));
         let info = RunInfo::of(&run, span);
         let previous_end = if segment.is_empty() { segment.first_previous_end } else { segment.end };
         let mut header = info.header(&run.bytes, previous_end, self.end);
@@ -342,11 +342,11 @@ impl NewSegment {
 }
 
 impl Rewrite for NewSegment {
-    fn keep(&mut self, Damage { offsets, remains }: Damage) -> Answer<()> {
-        let (bytes, checksum) = match remains {
-            Remains::Nothing => (STAND_IN, STAND_IN_CHECKSUM),
-            Remains::Run { bytes, checksum } => (bytes, checksum),
-            Remains::Unknown | Remains::Unreadable => return Err(WalError::Corrupt { offset: offsets.start }),
+    fn keep(&mut self, Damage { offsets, corrupt_data }: Damage) -> Answer<()> {
+        let (bytes, checksum) = match corrupt_data {
+            CorruptData::Nothing => (STAND_IN, STAND_IN_CHECKSUM),
+            CorruptData::Run { bytes, checksum } => (bytes, checksum),
+            CorruptData::Unknown | CorruptData::Unreadable => return Err(WalError::Corrupt { offset: offsets.start }),
         };
         let segment = &self.draft.segment;
         let run = stand_in(offsets.start.max(segment.end)..offsets.end, segment.max_timestamp);

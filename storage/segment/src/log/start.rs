@@ -47,7 +47,7 @@ impl SegmentLog {
         self.store_start(&mut directory)?;
         empty.iter().try_for_each(|segment| self.remove_segment(segment))?;
         self.free_below_start(&directory);
-        self.shared.journal.note_deleted(&self.shared, self.id, crate::journal::Deleted::Records);
+        self.shared.journal.record_deleted(&self.shared, self.id, crate::journal::Deleted::Records);
         Ok(())
     }
 

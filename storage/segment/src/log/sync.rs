@@ -182,7 +182,7 @@ impl SegmentLog {
         inner.seal_pending = false;
         inner.syncs.pacing.begin_round();
         let dirty_bytes = std::mem::take(&mut inner.syncs.dirty_bytes);
-        inner.writer.preallocation.note_round(dirty_bytes);
+        inner.writer.preallocation.record_round(dirty_bytes);
         Round {
             dir: self.dir.clone(),
             dirty: std::mem::take(&mut inner.syncs.dirty),
@@ -213,12 +213,12 @@ impl SegmentLog {
     pub fn report_round(&self, round: &Round, outcome: Result<(), Arc<io::Error>>) {
         let mut outcomes = Outcomes::default();
         let took = round.began.zip(self.shared.threads.now()).map(|(began, now)| now.saturating_sub(began));
-        let wait_max = took.unwrap_or_default().min(self.shared.options.sync.gather_wait);
+        let wait_max = took.unwrap_or_default().min(self.shared.options.sync.coalesce_wait);
         let mut inner = self.inner();
         debug_assert!(inner.syncs.is_scheduled, "log {} reports a round that is not scheduled", self.id);
         let wait = inner.syncs.pacing.end_round(wait_max);
         if round.is_in_journal {
-            inner.writer.preallocation.note_journal();
+            inner.writer.preallocation.record_journal_round();
         }
         let fails = outcome.is_err();
         match outcome {

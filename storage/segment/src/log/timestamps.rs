@@ -41,9 +41,9 @@ impl SegmentLog {
     /// The first run in the segment that extends past `start` and has a timestamp at or after `time`.
     fn first_at(&self, view: &View, start: Offset, time: Timestamp, wait: Wait) -> Result<Option<Offset>, LookupError> {
         let entries = self.all_entries(view, wait)?;
-        for place in block_of(&entries, start).unwrap_or(0)..entries.len() {
-            if entries[place].max_timestamp >= time {
-                let runs = self.runs_in(&view.file, block_range(&entries, place, view.boundary.header), wait)?;
+        for index in block_of(&entries, start).unwrap_or(0)..entries.len() {
+            if entries[index].max_timestamp >= time {
+                let runs = self.runs_in(&view.file, block_range(&entries, index, view.boundary.header), wait)?;
                 let hit = runs.iter().find(|run| run.next_offset > start && run.max_timestamp >= time);
                 if let Some(run) = hit {
                     return Ok(Some(run.base));

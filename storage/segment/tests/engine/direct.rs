@@ -184,11 +184,11 @@ fn a_write_is_buffered_while_there_is_no_second_descriptor() {
 
 #[test]
 fn a_direct_write_that_finds_the_disk_full_is_not_lost() {
-    for room in [0, 100, 4096, 4500, 9000] {
+    for free_bytes in [0, 100, 4096, 4500, 9000] {
         let disk = SimDisk::default();
         let bench = open(&disk);
         let mut runs = store(&bench, &[SMALL]);
-        disk.set_capacity(Some((crate::bench::used_bytes(&disk) + room) as u64));
+        disk.set_capacity(Some((crate::bench::used_bytes(&disk) + free_bytes) as u64));
         runs.push(next_run(&bench, 2 * LARGE));
         let written = bench.log.order(runs[1].clone()).expect("the engine does not know yet that the disk is full");
         bench.log.wal.write_queued();

@@ -146,13 +146,13 @@ fn a_full_disk_refuses_appends_until_there_is_space() {
 
 #[test]
 fn a_write_to_a_full_disk_waits_for_space_and_is_not_lost() {
-    for room in 0..400 {
+    for free_bytes in 0..400 {
         let disk = SimDisk::with_holes();
-        let bench = Bench::open(&disk, room).expect("an empty disk is usable");
+        let bench = Bench::open(&disk, free_bytes).expect("an empty disk is usable");
         let mut runs = bench.fill(8);
         // Another program has used the space since the engine's last sample.
         let used = crate::bench::used_bytes(&disk);
-        disk.set_capacity(Some(used as u64 + room));
+        disk.set_capacity(Some(used as u64 + free_bytes));
         let end = bench.log.state().end.0;
         let late: Vec<_> = (0..3).map(|more| run_of(end + more, 1, 0, 0, 500)).collect();
         let ordered: Vec<_> = late
@@ -175,7 +175,7 @@ fn a_write_to_a_full_disk_waits_for_space_and_is_not_lost() {
         runs.push(run);
         bench.sync().expect("the disk works");
         let again = Bench::open(&disk.if_power_cut(None), 1).expect("the log is intact");
-        assert!(again.read_from(Offset(0)).0 == bytes_of(&runs), "{room} bytes free");
+        assert!(again.read_from(Offset(0)).0 == bytes_of(&runs), "{free_bytes} bytes free");
     }
 }
 

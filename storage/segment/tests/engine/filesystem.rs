@@ -57,7 +57,7 @@ fn a_mounted_file_system_is_detected_as_own_and_a_bind_mount_is_not() {
 }
 
 #[test]
-fn a_file_system_without_a_size_has_unknown_room() {
+fn a_file_system_without_a_size_has_unknown_free_space() {
     let home = tempfile::tempdir().expect("a temporary directory can be created");
     let Some(_disk) = Mounted::at(&["-t", "tmpfs", "-o", "size=0", "chronik-unlimited"], home.path()) else {
         return eprintln!("NOT RUN: this test needs permission to mount file systems");

@@ -195,10 +195,10 @@ fn damaged_data_is_not_returned_and_reads_report_it() {
         engine.close().await.expect("it closes");
     });
     let file = File::options().read(true).write(true).open(only_segment(dir.path())).expect("the segment");
-    let place = LARGE as u64 + 1000;
+    let position = LARGE as u64 + 1000;
     let mut byte = [0];
-    file.read_exact_at(&mut byte, place).expect("it is there");
-    file.write_all_at(&[byte[0] ^ 1], place).expect("written");
+    file.read_exact_at(&mut byte, position).expect("it is there");
+    file.write_all_at(&[byte[0] ^ 1], position).expect("written");
     let engine = start(dir.path());
     block_on(async {
         let log = Log::open_with(&engine, 1, 1 << 30).await;

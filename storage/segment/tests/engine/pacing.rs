@@ -53,7 +53,7 @@ fn single_runs_and_fast_devices_never_wait() {
     assert!([1, 5, 1, 5, 1].into_iter().all(|runs| syncs_at_once(&fast, runs)));
 
     let mut options = options();
-    options.sync.gather_wait = Duration::ZERO;
+    options.sync.coalesce_wait = Duration::ZERO;
     let disabled = Bench::open_with(&SimDisk::default(), 1, options).expect("a new log");
     disabled.threads.set_clock_step(SLOW);
     assert!([1, 5, 1, 5, 1].into_iter().all(|runs| syncs_at_once(&disabled, runs)));

@@ -5,7 +5,7 @@ use chronik_base::ids::{LeaderEpoch, LogId, Offset, TopicId};
 use chronik_base::payload::Payload;
 use chronik_base::pending::Pending;
 use chronik_base::time::Timestamp;
-use chronik_base::wal::remains::{Cursor, Name};
+use chronik_base::wal::quarantine::{Cursor, Name};
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, Run, Wal, WalEngine};
 use chronik_storage_segment::{SegmentEngine, SegmentOptions};
 use futures::executor::block_on;
@@ -106,21 +106,21 @@ fn damaged_log(engine: &SegmentEngine, home: &Path, text: &[u8]) {
 }
 
 #[test]
-fn remains_are_never_replaced_and_show_their_intact_runs() {
+fn quarantined_logs_are_never_replaced_and_show_their_intact_runs() {
     let home = tempfile::tempdir().expect("a directory");
     let start = || SegmentEngine::start(home.path().to_owned(), SegmentOptions::default()).expect("starts");
     let names = [0, 1].map(|number| Name { log: LOG, number });
     let engine = start();
     for (name, text) in names.into_iter().zip([&b"second"[..], b"third"]) {
         damaged_log(&engine, home.path(), text);
-        assert_eq!(block_on(engine.remains().expect("it has them").add(LOG)).expect("set aside"), name);
+        assert_eq!(block_on(engine.quarantine().expect("it has them").add(LOG)).expect("set aside"), name);
     }
     assert!(matches!(block_on(engine.delete_moved(LOG)), Err(EngineError::NotFound(LOG))));
     block_on(engine.close()).expect("closed");
     drop(engine);
 
     let engine = start();
-    let store = engine.remains().expect("it has them");
+    let store = engine.quarantine().expect("it has them");
     assert_eq!(block_on(store.names()).expect("listed"), names);
     let summaries = names.map(|name| block_on(store.summary(name)).expect("readable"));
     let ends = summaries.map(|it| (it.offsets.end, it.last_epoch, it.has_unknown_end));

@@ -44,9 +44,9 @@ fn check_survives(bench: &Bench, runs: &[Run]) {
 #[test]
 fn a_replacement_stores_the_start_first() {
     // The first segment loses the records below the start. A later one may lose tombstones for those records.
-    for place in [0, 1] {
+    for index in [0, 1] {
         let (bench, runs) = with_unstored_start();
-        let SegmentInfo { base, end, .. } = segments(&bench)[place];
+        let SegmentInfo { base, end, .. } = segments(&bench)[index];
         let segmented = bench.log.segmented().expect("the engine has segments");
         let mut replacement = segmented.replace(base..end).expect("the segment is sealed");
         for run in runs.iter().filter(|run| (base..end).contains(&run.base)) {

@@ -79,7 +79,7 @@ impl Step<'_> {
     }
 
     /// Applies the time limits to a producer's oldest record.
-    pub fn note_unacknowledged(&self, number: u64, due: Instant) -> io::Result<()> {
+    pub fn record_unacknowledged(&self, number: u64, due: Instant) -> io::Result<()> {
         let waited = due.elapsed();
         if waited > self.patience {
             self.abandon();

@@ -43,7 +43,7 @@ use records::{PRODUCERS, VALUE_BYTES};
 use sides::{Side, Sides, SidesArgs};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use topic::{Kept, Retention, SINGLE_RECORDS_SEGMENT_BYTES_MIN};
+use topic::{Retention, ReusedTopic, SINGLE_RECORDS_SEGMENT_BYTES_MIN};
 use workload::Workload;
 
 /// A quick run has the first two of each. So have the partitions of a run with full batches.
@@ -190,12 +190,12 @@ pub fn run(args: &ClusterArgs) -> Result<(), BenchError> {
     if !args.brokers.against.is_empty() {
         sides.try_starts()?;
     }
-    let mut topics: Vec<Option<Kept>> = sides.all.iter().map(|_| None).collect();
+    let mut topics: Vec<Option<ReusedTopic>> = sides.all.iter().map(|_| None).collect();
     let mut outcome = warm_up(args, &run, &sides, &mut topics).and_then(|()| compare(args, &run, &sides, &mut topics));
-    for (side, kept) in sides.all.iter().zip(&mut topics) {
-        let (Side::Against(peer), Some(kept)) = (side, kept) else { continue };
-        if let Err(why) = kept.delete(Cluster { bootstrap: &peer.bootstrap, tls: None }) {
-            let failure = ClusterError::NotDeleted { side: peer.name.clone(), topic: kept.topic.name.clone(), why };
+    for (side, reused) in sides.all.iter().zip(&mut topics) {
+        let (Side::Against(peer), Some(reused)) = (side, reused) else { continue };
+        if let Err(why) = reused.delete(Cluster { bootstrap: &peer.bootstrap, tls: None }) {
+            let failure = ClusterError::NotDeleted { side: peer.name.clone(), topic: reused.topic.name.clone(), why };
             if outcome.is_ok() {
                 outcome = Err(failure.into());
             } else {
@@ -211,14 +211,14 @@ fn warm_up(
     args: &ClusterArgs,
     run: &Run<'_>,
     sides: &Sides<'_>,
-    topics: &mut [Option<Kept>],
+    topics: &mut [Option<ReusedTopic>],
 ) -> Result<(), BenchError> {
-    for (side, kept) in sides.all.iter().zip(topics) {
+    for (side, reused) in sides.all.iter().zip(topics) {
         let Side::Against(peer) = side else { continue };
         for count in args.partitions() {
             let mut warm = || {
                 sides.with(side, |running| {
-                    Workload::during(args, running, count, kept, |it| args.warm(run, peer, count, it))
+                    Workload::during(args, running, count, reused, |it| args.warm(run, peer, count, it))
                 })
             };
             match warm() {
@@ -238,7 +238,7 @@ fn compare(
     args: &ClusterArgs,
     run: &Run<'_>,
     sides: &Sides<'_>,
-    topics: &mut [Option<Kept>],
+    topics: &mut [Option<ReusedTopic>],
 ) -> Result<(), BenchError> {
     let partitions = args.partitions();
     let batching = if args.has_batches() { "full batches".to_owned() } else { format!("linger {LINGER:?}") };
@@ -285,8 +285,8 @@ fn compare(
     let mut wrong = None;
     run.compare(subject, &cases::decision(args), |group, candidate| {
         let (side, count) = (&sides.all[candidate], partitions[group]);
-        let kept = &mut topics[candidate];
-        let shown = sides.with(side, |running| Workload::during(args, running, count, kept, |it| args.turn(run, it)));
+        let reused = &mut topics[candidate];
+        let shown = sides.with(side, |running| Workload::during(args, running, count, reused, |it| args.turn(run, it)));
         if let Err(BenchError::Cluster(ClusterError::Step { why: StepError::Records(_), side, .. })) = &shown {
             wrong = Some(ClusterError::Check(side.clone()));
         }

@@ -3,7 +3,7 @@
 
 use super::clients::{ANSWER_WITHIN, Step};
 use super::load::{Load, REQUEST_RECORDS_MAX};
-use super::records::{Acknowledged, PRODUCERS, Place};
+use super::records::{Acknowledged, PRODUCERS, RecordPosition};
 use crate::requests::connection::{ACKS_ALL, PRODUCE_VERSION, check};
 use crate::requests::exchange::{Exchange, frame, invalid};
 use crate::requests::topics::{Cluster, Leader, Topic};
@@ -149,7 +149,7 @@ impl Producer {
             let coming = due(step, number, made - acknowledged.len(), now);
             let next = self.connections.iter().filter_map(Connection::sendable).chain(coming).min();
             match self.connections.iter().filter_map(|it| Some(it.in_flight.front()?.oldest)).min() {
-                Some(oldest) => step.note_unacknowledged(oldest.number, oldest.due)?,
+                Some(oldest) => step.record_unacknowledged(oldest.number, oldest.due)?,
                 None if next.is_none() => return Ok((acknowledged, late)),
                 None => {}
             }
@@ -214,8 +214,9 @@ impl Connection {
                 for (delta, Unit { number, due, .. }) in
                     (0..).zip(sent.batches.remove(&answer.index).unwrap_or_default())
                 {
-                    let place = Place { partition: answer.index, offset: answer.base_offset.saturating_add(delta) };
-                    acknowledged.push(Acknowledged { number, place, due, at });
+                    let position =
+                        RecordPosition { partition: answer.index, offset: answer.base_offset.saturating_add(delta) };
+                    acknowledged.push(Acknowledged { number, position, due, at });
                 }
             }
             match sent.batches.keys().next() {

@@ -52,7 +52,7 @@ impl Content {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct RecordPosition {
     pub partition: i32,
     pub offset: i64,
 }
@@ -60,7 +60,7 @@ pub struct Place {
 #[derive(Clone, Copy, Debug)]
 pub struct Acknowledged {
     pub number: u64,
-    pub place: Place,
+    pub position: RecordPosition,
     /// Latencies count from this time.
     pub due: Instant,
     pub at: Instant,
@@ -70,7 +70,7 @@ pub struct Acknowledged {
 pub struct Consumed {
     /// `None` if the record is damaged.
     pub number: Option<u64>,
-    pub place: Place,
+    pub position: RecordPosition,
     pub at: Instant,
 }
 
@@ -88,17 +88,17 @@ enum Fault {
 
 /// For each kind of fault the number of records, and the position of the first one.
 #[derive(Clone, Debug, Default)]
-pub struct Faults(BTreeMap<Fault, (u64, Place)>);
+pub struct Faults(BTreeMap<Fault, (u64, RecordPosition)>);
 
 impl Faults {
-    fn add(&mut self, fault: Fault, place: Place) {
-        self.0.entry(fault).or_insert((0, place)).0 += 1;
+    fn add(&mut self, fault: Fault, position: RecordPosition) {
+        self.0.entry(fault).or_insert((0, position)).0 += 1;
     }
 }
 
 impl fmt::Display for Faults {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let all = self.0.iter().map(|(fault, (count, Place { partition, offset }))| {
+        let all = self.0.iter().map(|(fault, (count, RecordPosition { partition, offset }))| {
             let name = format!("{fault:?}").to_lowercase();
             format!("{count} {name} (first in partition {partition} at offset {offset})")
         });
@@ -112,23 +112,23 @@ pub fn check(base: u64, acknowledged: &mut [Acknowledged], consumed: &[Consumed]
     acknowledged.sort_unstable_by_key(|record| record.number);
     let (mut faults, mut is_read) = (Faults::default(), vec![false; acknowledged.len()]);
     let mut latest: BTreeMap<(i32, u64), u64> = BTreeMap::new();
-    for &Consumed { number, place, .. } in consumed {
+    for &Consumed { number, position, .. } in consumed {
         match number.and_then(|number| acknowledged.binary_search_by_key(&number, |record| record.number).ok()) {
-            None if number.is_some_and(|number| number < base) => faults.add(Fault::Duplicated, place),
-            None => faults.add(Fault::Changed, place),
-            Some(index) if is_read[index] => faults.add(Fault::Duplicated, place),
+            None if number.is_some_and(|number| number < base) => faults.add(Fault::Duplicated, position),
+            None => faults.add(Fault::Changed, position),
+            Some(index) if is_read[index] => faults.add(Fault::Duplicated, position),
             Some(index) => {
                 is_read[index] = true;
                 let sent = acknowledged[index];
-                let before = latest.insert((place.partition, sent.number % PRODUCERS), sent.number);
-                if before > Some(sent.number) || sent.place != place {
-                    faults.add(Fault::Reordered, place);
+                let before = latest.insert((position.partition, sent.number % PRODUCERS), sent.number);
+                if before > Some(sent.number) || sent.position != position {
+                    faults.add(Fault::Reordered, position);
                 }
             }
         }
     }
     let unread = acknowledged.iter().zip(is_read).filter(|(_, is_read)| !is_read);
-    unread.for_each(|(record, _)| faults.add(Fault::Lost, record.place));
+    unread.for_each(|(record, _)| faults.add(Fault::Lost, record.position));
     if faults.0.is_empty() { Ok(()) } else { Err(faults) }
 }
 
@@ -138,11 +138,18 @@ mod tests {
 
     /// The faults of a partition that has these numbers from offset 0 on. The step begins with number 10.
     fn faults(acknowledged: &[u64], consumed: &[u64]) -> String {
-        let (at, place) = (Instant::now(), |offset| Place { partition: 7, offset });
-        let acknowledged =
-            (0..).zip(acknowledged).map(|(offset, &number)| Acknowledged { number, place: place(offset), due: at, at });
-        let consumed =
-            (0..).zip(consumed).map(|(offset, &number)| Consumed { number: Some(number), place: place(offset), at });
+        let (at, position) = (Instant::now(), |offset| RecordPosition { partition: 7, offset });
+        let acknowledged = (0..).zip(acknowledged).map(|(offset, &number)| Acknowledged {
+            number,
+            position: position(offset),
+            due: at,
+            at,
+        });
+        let consumed = (0..).zip(consumed).map(|(offset, &number)| Consumed {
+            number: Some(number),
+            position: position(offset),
+            at,
+        });
         let checked = check(10, &mut acknowledged.collect::<Vec<_>>(), &consumed.collect::<Vec<_>>());
         checked.err().unwrap_or_default().to_string()
     }
@@ -172,7 +179,8 @@ mod tests {
     #[test]
     fn damaged_records_and_those_that_nobody_sent_are_changed() {
         assert_eq!(faults(&[10], &[10, 99]), "1 changed (first in partition 7 at offset 1)");
-        let damaged = Consumed { number: None, place: Place { partition: 0, offset: 0 }, at: Instant::now() };
+        let damaged =
+            Consumed { number: None, position: RecordPosition { partition: 0, offset: 0 }, at: Instant::now() };
         assert!(check(10, &mut [], &[damaged]).is_err_and(|faults| faults.to_string().starts_with("1 changed")));
     }
 

@@ -1,7 +1,7 @@
 //! The fetch session of one consumer with one leader. After the first request it names only partitions whose offset has moved.
 
 use super::clients::{ANSWER_WITHIN, Step};
-use super::records::{Consumed, Content, Place};
+use super::records::{Consumed, Content, RecordPosition};
 use crate::requests::connection::{FETCH_VERSION, FETCH_WAIT_MS, PARTITION_BYTES, check};
 use crate::requests::exchange::{Exchange, invalid};
 use crate::requests::topics;
@@ -76,8 +76,9 @@ impl Session {
     /// Reads until the producers are done, and then to the end of each partition.
     pub fn run(&mut self, step: &Step<'_>) -> io::Result<Vec<Consumed>> {
         let mut consumed = Vec::new();
-        let mut note = |partition, batch: &Batch, at| {
-            let mut each = |offset, number| consumed.push(Consumed { number, place: Place { partition, offset }, at });
+        let mut on_batch = |partition, batch: &Batch, at| {
+            let mut each =
+                |offset, number| consumed.push(Consumed { number, position: RecordPosition { partition, offset }, at });
             let Some(compressed) = &step.compressed else {
                 return read_units(step.content, batch, step.load.unit_records(), each);
             };
@@ -85,7 +86,7 @@ impl Session {
             Ok(())
         };
         while !step.is_produced() {
-            self.fetch(&mut note)?;
+            self.fetch(&mut on_batch)?;
         }
         let (began, partitions) = (Instant::now(), self.offsets.keys().copied().collect::<Vec<_>>());
         for (partition, end) in topics::end_offsets(&mut self.exchange, &self.topic, &partitions)? {
@@ -96,7 +97,7 @@ impl Session {
                         ANSWER_WITHIN.as_secs()
                     )));
                 }
-                self.fetch(&mut note)?;
+                self.fetch(&mut on_batch)?;
             }
         }
         Ok(consumed)

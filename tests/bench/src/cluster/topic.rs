@@ -34,14 +34,14 @@ impl Retention {
 }
 
 /// What stays between the steps of a side. For a cluster of `--against`, it also stays between the turns.
-pub struct Kept {
+pub struct ReusedTopic {
     pub topic: Topic,
     pub partitions: u16,
     /// `None` before the first step, and after one that has failed.
     pub clients: Option<Clients>,
 }
 
-impl Kept {
+impl ReusedTopic {
     /// The size of the values in one replica, after their compression. `records` counts those of a partition, from its stored offsets.
     fn bytes(&self, records: impl Fn(&Range<i64>) -> u64) -> io::Result<u64> {
         let mut total = 0;

@@ -9,13 +9,13 @@ use super::model::Modelled;
 use super::records::{PRODUCERS, VALUE_BYTES};
 use super::session::OVERTAKEN;
 use super::sides::Running;
-use super::topic::{EXCESS_MAX, Kept};
+use super::topic::{EXCESS_MAX, ReusedTopic};
 use super::{ClusterArgs, ClusterError};
 use crate::BenchError;
 use crate::ack_stages::Stages;
 use crate::load::{Timetable, joined, number};
 use crate::machine::disk::Device;
-use crate::machine::quiet::Room;
+use crate::machine::quiet::FreeSpace;
 use crate::machine::{Usage, Window, memory, packets, page_cache, quiet};
 use crate::requests::exchange::UNAVAILABLE;
 use crate::requests::topics::{Cluster, Topic};
@@ -41,7 +41,7 @@ const BACKLOG_WITHIN: Duration = Duration::from_secs(120);
 const FILLING_KIB: u16 = 256;
 /// A step fails with less free space on the brokers' disk. That is checked at this interval.
 const FREE_BYTES_MIN: u64 = 1 << 30;
-const ROOM_CHECK_EVERY: Duration = Duration::from_millis(200);
+const SPACE_CHECK_EVERY: Duration = Duration::from_millis(200);
 /// An estimate of a closed loop's rate, for the memory that its records need.
 const BATCHED_BYTES_PER_SECOND: f64 = 200e6;
 const BATCHES_PER_SECOND: f64 = 30_000.0;
@@ -50,7 +50,7 @@ pub struct Workload<'a> {
     args: &'a ClusterArgs,
     running: &'a Running<'a>,
     partitions: u16,
-    kept: &'a mut Option<Kept>,
+    reused: &'a mut Option<ReusedTopic>,
 }
 
 impl<'a> Workload<'a> {
@@ -59,14 +59,14 @@ impl<'a> Workload<'a> {
         args: &'a ClusterArgs,
         running: &'a Running<'a>,
         partitions: u16,
-        kept: &'a mut Option<Kept>,
+        reused: &'a mut Option<ReusedTopic>,
         work: impl FnOnce(&mut Self) -> Result<T, BenchError>,
     ) -> Result<T, BenchError> {
-        let mut workload = Self { args, running, partitions, kept };
+        let mut workload = Self { args, running, partitions, reused };
         let done = work(&mut workload);
         if running.nodes.is_some() {
             // Started nodes are deleted with their data.
-            *workload.kept = None;
+            *workload.reused = None;
         } else if !args.comparing.quick {
             quiet::wait_until_idle(&running.pids);
         }
@@ -84,12 +84,12 @@ impl<'a> Workload<'a> {
 
     /// Whether the next step can use the present topic and its clients.
     fn is_prepared(&self) -> io::Result<bool> {
-        let Some(kept) = self.kept.as_ref() else { return Ok(false) };
-        if kept.partitions != self.partitions || kept.clients.as_ref().is_none_or(Clients::may_be_closed) {
+        let Some(reused) = self.reused.as_ref() else { return Ok(false) };
+        if reused.partitions != self.partitions || reused.clients.as_ref().is_none_or(Clients::may_be_closed) {
             return Ok(false);
         }
         let excess = if self.args.default_segments { 1 } else { EXCESS_MAX };
-        match kept.stored_bytes() {
+        match reused.stored_bytes() {
             Ok(bytes) if bytes <= excess * self.args.topic_bytes() => Ok(true),
             Ok(_) if self.args.default_segments => {
                 eprintln!("{}: the topic is replaced, because it has reached --topic-mib", self.running.name);
@@ -112,8 +112,8 @@ impl<'a> Workload<'a> {
     /// Replaces the topic. No measured record is the first of its producer in a partition, which needs new files and state.
     fn create(&mut self) -> Result<(), StepError> {
         let cluster = self.cluster();
-        if let Some(kept) = self.kept {
-            kept.delete(cluster)?;
+        if let Some(reused) = self.reused {
+            reused.delete(cluster)?;
             quiet::wait_until_idle(&self.running.pids);
         }
         let name = format!("bench-cluster-{}-{}", std::process::id(), number());
@@ -121,16 +121,16 @@ impl<'a> Workload<'a> {
         let configs = if self.args.default_segments { &[][..] } else { &limits };
         // The topic may also exist after a failure.
         let topic = Topic { name: name.clone(), leaders: Vec::new() };
-        let kept = self.kept.insert(Kept { topic, partitions: self.partitions, clients: None });
-        kept.topic = cluster.create_configured(name, self.partitions.into(), self.args.brokers.replicas, configs)?;
+        let reused = self.reused.insert(ReusedTopic { topic, partitions: self.partitions, clients: None });
+        reused.topic = cluster.create_configured(name, self.partitions.into(), self.args.brokers.replicas, configs)?;
         if let Some(nodes) = &self.running.nodes {
-            nodes.route(&kept.topic.name)?;
+            nodes.route(&reused.topic.name)?;
         }
-        let mut clients = Clients::open(cluster, &kept.topic, self.partitions)?;
+        let mut clients = Clients::open(cluster, &reused.topic, self.partitions)?;
         let total = u64::from(self.partitions) * PRODUCERS;
         let once = Timetable { began: Instant::now(), per_second: FIRST_PER_SECOND, first: 0, total };
         clients.step(Load::Rate(once), ANSWER_WITHIN, |_| ())?;
-        kept.clients = Some(clients);
+        reused.clients = Some(clients);
         Ok(())
     }
 
@@ -166,8 +166,8 @@ impl<'a> Workload<'a> {
         let batches = self.args.batches(Shape { kib: FILLING_KIB, codec: self.args.codecs()[0] });
         let began = Instant::now();
         while began.elapsed() < BACKLOG_WITHIN && !stop::is_asked() {
-            let Some(kept) = self.kept.as_ref().filter(|kept| kept.clients.is_some()) else { break };
-            if kept.written_bytes().map_err(|why| self.failed(why))? >= wanted {
+            let Some(reused) = self.reused.as_ref().filter(|reused| reused.clients.is_some()) else { break };
+            if reused.written_bytes().map_err(|why| self.failed(why))? >= wanted {
                 break;
             }
             self.step(Load::of_batches(batches, FILLING_SECONDS), None)?;
@@ -212,7 +212,7 @@ impl<'a> Workload<'a> {
             }
             written_bytes += step.traffic.units * (batches.records * VALUE_BYTES) as u64;
         }
-        let backlog = self.kept.as_ref().map(|kept| Backlog::at_the_ends(&kept.topic, partition_bytes));
+        let backlog = self.reused.as_ref().map(|reused| Backlog::at_the_ends(&reused.topic, partition_bytes));
         let backlog = backlog.transpose().map_err(|why| self.failed(why))?;
         quiet::wait_until_written_back();
         if !page_cache::drop_segments(&self.running.pids) {
@@ -237,7 +237,7 @@ impl<'a> Workload<'a> {
     }
 
     fn step(&mut self, load: Load, backlog: Option<&Backlog>) -> Result<Measured, BenchError> {
-        let taken = self.kept.as_mut().and_then(|kept| Some((kept.clients.take()?, kept.topic.name.clone())));
+        let taken = self.reused.as_mut().and_then(|reused| Some((reused.clients.take()?, reused.topic.name.clone())));
         let Some((mut clients, topic)) = taken else {
             return Ok(Measured::missing(
                 load.rate(),
@@ -249,8 +249,8 @@ impl<'a> Workload<'a> {
         memory::use_once(self.added_bytes(load) * self.args.brokers.replicas as u64)?;
         match self.watched(&mut clients, &topic, load, backlog) {
             Ok(measured) => {
-                if let Some(kept) = self.kept {
-                    kept.clients = Some(clients);
+                if let Some(reused) = self.reused {
+                    reused.clients = Some(clients);
                 }
                 Ok(measured)
             }
@@ -294,16 +294,16 @@ impl<'a> Workload<'a> {
 }
 
 /// Waits for the end of the span. A cluster that applies retention too rarely must not fill its disk meanwhile.
-fn wait_for_end(step: &Step<'_>, room: Option<&Room>) -> io::Result<()> {
+fn wait_for_end(step: &Step<'_>, free_space: Option<&FreeSpace>) -> io::Result<()> {
     while Instant::now() < step.span().end && !step.is_abandoned() {
-        if room.is_some_and(|room| room.is_below(FREE_BYTES_MIN)) {
+        if free_space.is_some_and(|free_space| free_space.is_below(FREE_BYTES_MIN)) {
             step.abandon();
             let mib = FREE_BYTES_MIN >> 20;
             return Err(io::Error::other(format!(
                 "the brokers' disk has less than {mib} MiB free: give a smaller --topic-mib"
             )));
         }
-        step.wait_until(Instant::now() + ROOM_CHECK_EVERY);
+        step.wait_until(Instant::now() + SPACE_CHECK_EVERY);
     }
     Ok(())
 }
@@ -317,7 +317,7 @@ fn costs_in_span(
 ) -> io::Result<Measured> {
     let pids = &running.pids[..];
     let is_near = |time: Instant| time.elapsed() < (step.span().end - step.span().start).mul_f64(READ_LATE_SHARE_MAX);
-    let room = Room::now(pids);
+    let free_space = FreeSpace::now(pids);
     step.wait_until(step.span().start);
     let opened = Window::open(pids);
     let window = is_near(step.span().start).then_some(opened);
@@ -325,10 +325,10 @@ fn costs_in_span(
     let reading = running.modelled.as_ref().and_then(Modelled::read);
     let packets_before = packets::sent();
     let (caught_up, written) = Device::during(device, || {
-        let Some(backlog) = backlog else { return wait_for_end(step, room.as_ref()).map(|()| None) };
+        let Some(backlog) = backlog else { return wait_for_end(step, free_space.as_ref()).map(|()| None) };
         std::thread::scope(|scope| {
             let reading = scope.spawn(|| backlog.read(step, pids));
-            let ended = wait_for_end(step, room.as_ref());
+            let ended = wait_for_end(step, free_space.as_ref());
             ended.and(joined(reading)).map(Some)
         })
     });

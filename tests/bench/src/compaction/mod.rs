@@ -16,7 +16,7 @@ use crate::comparison::decision::Decision;
 use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::load::steady::{self, Steady};
 use crate::load::{OneTopic, number};
-use crate::machine::quiet::{self, Room};
+use crate::machine::quiet::{self, FreeSpace};
 use crate::runner::{CaseGroup, Figure, Observation, lag};
 use crate::stats::{Latencies, Rng};
 use crate::{BenchError, memory};
@@ -113,7 +113,7 @@ pub fn run(args: &CompactionArgs) -> Result<(), BenchError> {
 impl CompactionArgs {
     fn turn(&self, peer: &Peer) -> Result<Observation, BenchError> {
         memory::touch(self.records * u64::from(self.size));
-        let room = Room::now(&peer.pids);
+        let free_space = FreeSpace::now(&peer.pids);
         let create = |what: &str| {
             let name = format!("bench-{what}-{}-{}", std::process::id(), number());
             OneTopic::create(&peer.bootstrap, name, 1, self.brokers.replicas)
@@ -124,7 +124,7 @@ impl CompactionArgs {
         let deleted = updated.delete().and(paced.delete());
         let shown = shown?;
         deleted?;
-        room.iter().for_each(Room::wait_until_back);
+        free_space.iter().for_each(FreeSpace::wait_until_back);
         Ok(shown)
     }
 

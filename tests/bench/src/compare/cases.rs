@@ -6,7 +6,7 @@ use crate::load::flow::{Flow, Flowing};
 use crate::load::pace::Pacing;
 use crate::load::{OneTopic, callers};
 use crate::machine::memory;
-use crate::machine::quiet::Room;
+use crate::machine::quiet::FreeSpace;
 use crate::runner::{CaseGroup, Figure, Observation};
 use crate::{Acks, BenchError};
 use clap::ValueEnum;
@@ -151,11 +151,11 @@ impl Turns {
         partitions: i32,
         work: impl FnOnce(&str) -> Result<Observation, BenchError>,
     ) -> Result<Observation, BenchError> {
-        let room = Room::now(&peer.pids);
+        let free_space = FreeSpace::now(&peer.pids);
         let topic = self.topic(peer, what, partitions)?;
         let shown = work(&topic.name)?;
         topic.delete()?;
-        room.iter().for_each(Room::wait_until_back);
+        free_space.iter().for_each(FreeSpace::wait_until_back);
         Ok(shown)
     }
 
@@ -198,11 +198,11 @@ impl Turns {
             Work::Consume { size } => {
                 let (topic, records) = match readable.0.entry((candidate, size)) {
                     Entry::Occupied(there) => there.into_mut(),
-                    Entry::Vacant(place) => {
+                    Entry::Vacant(vacant) => {
                         let topic = self.topic(peer, "consume", self.partitions)?;
                         let records = (READABLE_BYTES / size as u64).clamp(1, READABLE_RECORDS_MAX);
                         self.flowing(peer, &topic.name).fill(size, records)?;
-                        place.insert((topic, records))
+                        vacant.insert((topic, records))
                     }
                 };
                 Ok(observed(&self.flowing(peer, &topic.name).consume(*records)?))

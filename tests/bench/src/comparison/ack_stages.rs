@@ -36,8 +36,8 @@ pub fn about(stage: &str) -> &'static str {
 
 /// The CSS class of a stage's colour.
 pub fn colour(stage: &str) -> String {
-    let place = REQUEST.iter().chain(&MEANWHILE).position(|known| *known == stage).unwrap_or(0);
-    format!("s{place}")
+    let index = REQUEST.iter().chain(&MEANWHILE).position(|known| *known == stage).unwrap_or(0);
+    format!("s{index}")
 }
 
 /// The stages for the report; empty if there are no metrics.

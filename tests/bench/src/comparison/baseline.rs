@@ -180,8 +180,8 @@ mod tests {
 
     #[test]
     fn invalid_reports_are_refused_with_a_reason() {
-        let place = tempfile::tempdir().expect("a directory");
-        let path = place.path().join("old.json");
+        let scratch = tempfile::tempdir().expect("a directory");
+        let path = scratch.path().join("old.json");
         let refused = |text: &str| {
             std::fs::write(&path, text).expect("it is written");
             read(&path).expect_err("it is none").to_string()

@@ -337,8 +337,8 @@ mod tests {
         // Each row has a name, its rectangles, and the sum after them.
         let row = |first: usize, count: usize, from: usize| {
             let (at, wide) = (&at[first + 1..=first + count], &wide[from..from + count]);
-            for place in 1..count {
-                assert!((at[place - 1] + wide[place - 1] - at[place]).abs() < 0.03, "{at:?} {wide:?}");
+            for index in 1..count {
+                assert!((at[index - 1] + wide[index - 1] - at[index]).abs() < 0.03, "{at:?} {wide:?}");
             }
             (at[0], at[count - 1] + wide[count - 1])
         };

@@ -54,9 +54,9 @@ mod tests {
         (others.name, others.values) = (OTHERS.name.into(), vec![Some(0.02), Some(1.5), Some(1.6)]);
         report.cases[0].candidates[0].figures.push(others);
         for output in [text(&report), page(&report, None)] {
-            let place = |part: &str| output.find(part).unwrap_or_else(|| panic!("no {part} in {output}"));
-            let table = place("higher is better");
-            assert!(place("other processes used 1.5 processors") < table && place("durability") < table);
+            let position_of = |part: &str| output.find(part).unwrap_or_else(|| panic!("no {part} in {output}"));
+            let table = position_of("higher is better");
+            assert!(position_of("other processes used 1.5 processors") < table && position_of("durability") < table);
         }
         report.cases[0].candidates[0].figures.last_mut().expect("it was added").values.truncate(1);
         let Setting { facts, warning } = of(&report);

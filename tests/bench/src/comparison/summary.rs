@@ -32,13 +32,13 @@ pub fn case(outcome: &Outcome, names: &[String], reference: usize, seed: u64) ->
 fn candidate(name: &str, rounds: &[Observation]) -> Candidate {
     let mut figures: Vec<Summary> = Vec::new();
     let mut add = |round: usize, name: String, unit: &str, better: Better, value: f64| {
-        let place = figures.iter().position(|figure| figure.name == name).unwrap_or_else(|| {
+        let index = figures.iter().position(|figure| figure.name == name).unwrap_or_else(|| {
             let values = vec![None; rounds.len()];
             let unit = unit.to_owned();
             figures.push(Summary { name, unit, better, median: 0.0, interval: None, values });
             figures.len() - 1
         });
-        figures[place].values[round] = value.is_finite().then_some(value);
+        figures[index].values[round] = value.is_finite().then_some(value);
     };
     let mut stages = Stages::default();
     rounds.iter().for_each(|shown| stages.add(&shown.stages));

@@ -17,7 +17,7 @@ use crate::comparison::decision::{Column, Decision};
 use crate::comparison::options::{Comparing, Ending, Run, Subject};
 use crate::load::number;
 use crate::machine::memory;
-use crate::machine::quiet::Room;
+use crate::machine::quiet::FreeSpace;
 use crate::requests::topics::{Cluster, Topic};
 use crate::runner::{CaseGroup, Figure, Observation};
 use crate::stats::Latencies;
@@ -267,13 +267,13 @@ impl Turns<'_> {
         partitions: i32,
         work: impl FnOnce(&mut Self, &str) -> Result<Observation, BenchError>,
     ) -> Result<Observation, BenchError> {
-        let room = Room::now(&peer.pids);
+        let free_space = FreeSpace::now(&peer.pids);
         let topic = self.create(peer, partitions)?;
         let shown = work(self, &topic.name);
         let deleted = cluster(peer).delete(topic).map_err(BenchError::Requests);
         let shown = shown?;
         deleted?;
-        room.iter().for_each(Room::wait_until_back);
+        free_space.iter().for_each(FreeSpace::wait_until_back);
         Ok(shown)
     }
 

@@ -52,8 +52,8 @@ pub fn filesystem(directory: &Path) -> String {
     let directory = directory.canonicalize().unwrap_or_else(|_| directory.to_owned());
     let found = mounts.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
-        let (_, place, kind) = (words.next()?, words.next()?, words.next()?);
-        directory.starts_with(place).then(|| (place.len(), kind.to_owned()))
+        let (_, mount_point, kind) = (words.next()?, words.next()?, words.next()?);
+        directory.starts_with(mount_point).then(|| (mount_point.len(), kind.to_owned()))
     });
     found.max().map_or_else(|| "of unknown kind".to_owned(), |(_, kind)| kind)
 }

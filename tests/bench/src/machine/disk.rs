@@ -50,7 +50,7 @@ pub fn written_bytes(file: &Path) -> u64 {
 }
 
 fn written_in(stat: &str) -> Option<Written> {
-    let field = |place: usize| stat.split_whitespace().nth(place)?.parse::<u64>().ok();
+    let field = |index: usize| stat.split_whitespace().nth(index)?.parse::<u64>().ok();
     Some(Written { writes: field(4)?, bytes: field(6)? * SECTOR_BYTES })
 }
 

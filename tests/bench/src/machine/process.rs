@@ -90,7 +90,7 @@ fn ticks(stat: &str) -> f64 {
     // The program's name may contain any characters, including spaces and brackets. After its last bracket there are
     // only numbers.
     let behind = stat.rsplit_once(')').map_or("", |(_, behind)| behind);
-    let field = |place: usize| behind.split_whitespace().nth(place).and_then(|ticks| ticks.parse::<f64>().ok());
+    let field = |index: usize| behind.split_whitespace().nth(index).and_then(|ticks| ticks.parse::<f64>().ok());
     field(11).unwrap_or(0.0) + field(12).unwrap_or(0.0)
 }
 

@@ -22,7 +22,7 @@ impl Processors {
     fn of(stat: &str) -> Self {
         let line = stat.lines().find_map(|line| line.strip_prefix("cpu ")).unwrap_or_default();
         let ticks: Vec<f64> = line.split_whitespace().map(|ticks| ticks.parse().unwrap_or(0.0)).collect();
-        let at = |place: usize| ticks.get(place).copied().unwrap_or(0.0) / TICKS_PER_SECOND;
+        let at = |index: usize| ticks.get(index).copied().unwrap_or(0.0) / TICKS_PER_SECOND;
         // user nice system idle iowait irq softirq steal; the times of guests are included in user and nice.
         Self { busy_seconds: at(0) + at(1) + at(2) + at(5) + at(6), idle_seconds: at(3) + at(4), stolen_seconds: at(7) }
     }

@@ -52,12 +52,12 @@ pub fn wait_until_written_back() -> bool {
 
 /// The free space on the disk of a broker's data at some time. Brokers delete the files of a topic after the response,
 /// Apache Kafka after a second or more, and this keeps the disk busy.
-pub struct Room {
+pub struct FreeSpace {
     segment: PathBuf,
     free_bytes: u64,
 }
 
-impl Room {
+impl FreeSpace {
     /// `None` if no process has an open segment.
     pub fn now(pids: &[u32]) -> Option<Self> {
         let segment = pids.iter().find_map(|pid| open_segment(*pid))?;
@@ -109,7 +109,7 @@ fn dirty_in(info: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{Room, is_segment};
+    use super::{FreeSpace, is_segment};
     use std::path::Path;
 
     #[test]
@@ -120,8 +120,8 @@ mod tests {
         );
         let directory = tempfile::tempdir().expect("a directory for temporary files");
         let _segment = std::fs::File::create(directory.path().join("00000000000000000042.log")).expect("it is new");
-        let room = Room::now(&[std::process::id()]).expect("one is open");
-        assert!(room.free_bytes > 0);
+        let free_space = FreeSpace::now(&[std::process::id()]).expect("one is open");
+        assert!(free_space.free_bytes > 0);
     }
 
     #[test]

@@ -172,18 +172,18 @@ impl Fetcher {
         let content = self.exchange.response::<FetchRequest, Content>(length, FETCH_VERSION, |response| {
             check(response.error_code, -1)?;
             let mut content = Content { partitions: vec![(0, i64::MAX); wanted.len()], ..Content::default() };
-            for (place, got) in response.responses.iter().flat_map(|topic| &topic.partitions).enumerate() {
+            for (index, got) in response.responses.iter().flat_map(|topic| &topic.partitions).enumerate() {
                 check(got.error_code, got.partition_index)?;
                 // Brokers answer in the order of the request. A different order is slower, but correct.
                 let is_it = |wanted: &FetchPartition| wanted.partition == got.partition_index;
-                let place =
-                    if wanted.get(place).is_some_and(is_it) { Some(place) } else { wanted.iter().position(is_it) };
-                let place = place.ok_or_else(|| invalid("the response has a partition that was not requested"))?;
+                let index =
+                    if wanted.get(index).is_some_and(is_it) { Some(index) } else { wanted.iter().position(is_it) };
+                let index = index.ok_or_else(|| invalid("the response has a partition that was not requested"))?;
                 let records = got.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
-                let read = batches_from(wanted[place].fetch_offset, &records)?;
+                let read = batches_from(wanted[index].fetch_offset, &records)?;
                 content.done.batches += read.batches;
                 content.done.bytes += read.bytes;
-                content.partitions[place] = (read.next_offset - wanted[place].fetch_offset, got.high_watermark);
+                content.partitions[index] = (read.next_offset - wanted[index].fetch_offset, got.high_watermark);
             }
             Ok(content)
         })?;

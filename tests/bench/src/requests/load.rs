@@ -111,11 +111,11 @@ impl Load<'_> {
         std::thread::scope(|scope| {
             let total = &total;
             let connections =
-                self.leaders.iter().flat_map(|leader| (0..self.connections).map(move |place| (leader, place)));
+                self.leaders.iter().flat_map(|leader| (0..self.connections).map(move |index| (leader, index)));
             let threads: Vec<_> = connections
-                .map(|(leader, place)| {
+                .map(|(leader, index)| {
                     scope.spawn(move || {
-                        let done = self.connection(leader, place, total);
+                        let done = self.connection(leader, index, total);
                         // Without one of the connections, the measurement is worthless.
                         total.ended.fetch_or(done.is_err(), Ordering::Relaxed);
                         done
@@ -135,7 +135,7 @@ impl Load<'_> {
     }
 
     /// Works on one connection until the end of the turn.
-    fn connection(&self, leader: &Leader, place: usize, total: &Total) -> io::Result<()> {
+    fn connection(&self, leader: &Leader, index: usize, total: &Total) -> io::Result<()> {
         let is_on = || !total.ended.load(Ordering::Relaxed);
         match self.work.direction {
             Direction::Produce => {
@@ -147,7 +147,7 @@ impl Load<'_> {
             }
             Direction::Fetch => {
                 // The connections are at different positions, like consumers of different groups.
-                let first = readable_batches(self.work, self.batch) * place / self.connections;
+                let first = readable_batches(self.work, self.batch) * index / self.connections;
                 let offset = first as i64 * self.batch.records;
                 let mut fetcher = Fetcher::open(leader, self.tls, self.topic, self.work, self.batch, offset)?;
                 while is_on() {

@@ -25,7 +25,7 @@ use crate::compare::warm;
 use crate::comparison::Fact;
 use crate::comparison::decision::Decision;
 use crate::comparison::options::{Comparing, Ending, Run, Subject};
-use crate::machine::quiet::Room;
+use crate::machine::quiet::FreeSpace;
 use crate::part::{PATIENCE, Part, PartMessage};
 use crate::runner::{CaseGroup, Figure, Observation};
 use crate::{BenchError, broker, memory};
@@ -222,11 +222,11 @@ impl Turns<'_> {
         let seconds = self.args.comparing.seconds();
         let cluster = Cluster { bootstrap: &peer.bootstrap, tls: self.tls };
         if work.direction == Direction::Produce {
-            let room = Room::now(&peer.pids);
+            let free_space = FreeSpace::now(&peer.pids);
             let topic = self.topic(cluster, work)?;
             let flow = self.load(work, batch, &topic).measure(seconds, &peer.pids);
             cluster.delete(topic).map_err(BenchError::Requests)?;
-            room.iter().for_each(Room::wait_until_back);
+            free_space.iter().for_each(FreeSpace::wait_until_back);
             return flow;
         }
         if let Entry::Vacant(_) = self.filled.entry((group, candidate)) {

@@ -36,7 +36,7 @@ impl Order {
         let first: Vec<usize> =
             (0..count).map(|at| if at % 2 == 1 { at.div_ceil(2) } else { (count - at / 2) % count.max(1) }).collect();
         let mut square: Vec<Vec<usize>> =
-            (0..count).map(|row| first.iter().map(|place| names[(place + row) % count]).collect()).collect();
+            (0..count).map(|row| first.iter().map(|index| names[(index + row) % count]).collect()).collect();
         shuffle(&mut square, &mut self.rng);
         // With an odd number of candidates, the neighbours are only balanced together with the mirrored square.
         if count % 2 == 1 && count > 1 {
@@ -81,17 +81,17 @@ mod tests {
         for candidates in 2..8 {
             let block = if candidates % 2 == 0 { candidates } else { 2 * candidates };
             for seed in 0..20 {
-                let (mut places, mut after) = (BTreeMap::new(), BTreeMap::new());
+                let (mut times_at, mut after) = (BTreeMap::new(), BTreeMap::new());
                 for round in rounds(candidates, block, seed) {
-                    for (place, who) in round.iter().enumerate() {
-                        *places.entry((place, *who)).or_insert(0) += 1;
+                    for (index, who) in round.iter().enumerate() {
+                        *times_at.entry((index, *who)).or_insert(0) += 1;
                     }
                     for pair in round.windows(2) {
                         *after.entry((pair[0], pair[1])).or_insert(0) += 1;
                     }
                 }
-                assert_eq!(places.len(), candidates * candidates);
-                assert!(places.values().all(|times| *times == block / candidates), "seed {seed}: {places:?}");
+                assert_eq!(times_at.len(), candidates * candidates);
+                assert!(times_at.values().all(|times| *times == block / candidates), "seed {seed}: {times_at:?}");
                 assert_eq!(after.len(), candidates * (candidates - 1));
                 assert!(after.values().all(|times| *times == block / candidates), "seed {seed}: {after:?}");
             }

@@ -13,7 +13,7 @@ use crate::comparison::Fact;
 use crate::comparison::decision::Decision;
 use crate::comparison::options::{Comparing, Ending, Subject};
 use crate::load::number;
-use crate::machine::quiet::Room;
+use crate::machine::quiet::FreeSpace;
 use crate::requests::batches::PreparedBatch;
 use crate::requests::topics::{Cluster, Topic};
 use crate::runner::{CaseGroup, Figure, Observation};
@@ -130,7 +130,7 @@ impl TransactionsArgs {
 
     fn turn(&self, work: Work, peer: &Peer) -> Result<Observation, BenchError> {
         let cluster = Cluster { bootstrap: &peer.bootstrap, tls: None };
-        let room = Room::now(&peer.pids);
+        let free_space = FreeSpace::now(&peer.pids);
         let name = format!("bench-transactions-{}-{}", std::process::id(), number());
         let topic = cluster.create(name, self.partitions, self.brokers.replicas).map_err(BenchError::Requests)?;
         let shown = self.measure(work, peer, &topic);
@@ -138,7 +138,7 @@ impl TransactionsArgs {
         let deleted = cluster.delete(topic).map_err(BenchError::Requests);
         let shown = shown?;
         deleted?;
-        room.iter().for_each(Room::wait_until_back);
+        free_space.iter().for_each(FreeSpace::wait_until_back);
         Ok(shown)
     }
 

@@ -4,7 +4,7 @@ use super::end::{Over, send};
 use super::work::{ACKNOWLEDGED, ANSWER, BULK, FRAME_BYTES_MAX, Order, PROBE};
 use crate::part::PartMessage;
 use chronik_core::causes::with_causes;
-use chronik_link::lane::{Bound, Order as Place, Outbox};
+use chronik_link::lane::{Bound, Order as LaneOrder, Outbox};
 use chronik_link::{Frame, Lane, LinkError};
 use std::sync::Arc;
 
@@ -48,9 +48,9 @@ async fn answer(lane: Lane) {
         let taken = match frame.kind {
             BULK => {
                 came += 1;
-                outbox.push(Frame::new(ACKNOWLEDGED, came), Place::Latest(0, ACKNOWLEDGED))
+                outbox.push(Frame::new(ACKNOWLEDGED, came), LaneOrder::Latest(0, ACKNOWLEDGED))
             }
-            PROBE => outbox.push(Frame { kind: ANSWER, ..frame }, Place::Alone),
+            PROBE => outbox.push(Frame { kind: ANSWER, ..frame }, LaneOrder::Alone),
             _ => break,
         };
         if taken.is_err() {

@@ -269,8 +269,8 @@ pub fn run(args: &TransportsArgs) -> Result<(), BenchError> {
     let run = comparing.begin(Ending::AtOnce)?;
     let rate = args.rate.unwrap_or_else(|| lag::rate_that_holds().min(if quick { RATE_QUICK_MAX } else { RATE_MAX }));
     let (layers, cases) = (args.layers(!is_loopback)?, args.link_cases(rate, &kinds)?);
-    let place = broker::directory(None)?;
-    let (certs, seconds) = (place.path(), comparing.seconds());
+    let scratch = broker::directory(None)?;
+    let (certs, seconds) = (scratch.path(), comparing.seconds());
     certs::make(certs, &NODES)?;
     let has_cluster = kinds.iter().any(|kind| kind.is_of_cluster());
     let store = args.store.open(&layers, &args.cluster.broker_set)?;

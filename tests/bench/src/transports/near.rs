@@ -14,7 +14,7 @@ use crate::part::PartMessage;
 use crate::stats::Latencies;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
-use chronik_link::lane::{Bound, Order as Place, Outbox};
+use chronik_link::lane::{Bound, Order as LaneOrder, Outbox};
 use chronik_link::path::{self, Path};
 use chronik_link::{Endpoint, Frame, Lane, LaneClass, Link};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -72,8 +72,8 @@ impl Timetable {
     }
 
     fn counts(&self, number: u64) -> Option<usize> {
-        let place = number.checked_sub(self.first)?;
-        usize::try_from(place).ok().filter(|_| place < self.count)
+        let index = number.checked_sub(self.first)?;
+        usize::try_from(index).ok().filter(|_| index < self.count)
     }
 
     fn seen(&self) -> std::sync::MutexGuard<'_, Answers> {
@@ -82,10 +82,10 @@ impl Timetable {
 
     fn answered(&self, number: u64) {
         let took = self.due(number).elapsed();
-        if let Some(place) = self.counts(number) {
+        if let Some(index) = self.counts(number) {
             let mut seen = self.seen();
             seen.round_trips.record(took);
-            if let Some(answered) = seen.answered.get_mut(place) {
+            if let Some(answered) = seen.answered.get_mut(index) {
                 *answered = true;
             }
         }
@@ -201,7 +201,7 @@ fn tell(timetable: &Timetable, into: &mut Seen) {
     let missing: Vec<u64> = (0..)
         .zip(&seen.answered)
         .filter(|(_, answered)| !**answered)
-        .map(|(place, _)| timetable.first + place)
+        .map(|(index, _)| timetable.first + index)
         .collect();
     for number in &missing {
         let took = timetable.due(*number).elapsed();
@@ -273,7 +273,7 @@ impl LaneEnds {
     fn send_bulk(&self, number: u64) {
         let Some(payload) = self.payloads.get(number as usize % self.payloads.len().max(1)) else { return };
         // The queue has room for the whole window, and there are never more frames in flight.
-        let _ = self.outbox.push(Frame::new(BULK, number).with(payload.clone()), Place::Alone);
+        let _ = self.outbox.push(Frame::new(BULK, number).with(payload.clone()), LaneOrder::Alone);
     }
 
     /// Receives until the lane ends. Returns the reason.
@@ -322,7 +322,7 @@ fn generate(timetable: &Timetable, probes: &Probes, outbox: &Outbox<u8>, countin
         if timetable.counts(number).is_some() {
             timetable.seen().lag.record(due.elapsed());
         }
-        if let Err(why) = outbox.push(Frame::new(PROBE, number).with(payload.clone()), Place::Alone) {
+        if let Err(why) = outbox.push(Frame::new(PROBE, number).with(payload.clone()), LaneOrder::Alone) {
             let _ = counting.failed.send(why.to_string());
             return;
         }

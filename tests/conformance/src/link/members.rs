@@ -4,7 +4,7 @@ use super::raft::{RaftNode, peer, raft_node};
 use super::sessions::wait_for_reason;
 use super::{Setup, listener, within_limit};
 use chronik_core::ids::NodeId;
-use chronik_core::metadata::raft::{Configuration, Member, Members, Membership, Places};
+use chronik_core::metadata::raft::{Configuration, Member, MemberDirectories, Members, Membership};
 use chronik_core::raft_transport::RaftTransport;
 use chronik_link::handshake::{Identity, Plane, Replaced};
 use chronik_link::raft::{RaftLanes, settings};
@@ -31,11 +31,11 @@ async fn until(what: &str, is_so: impl Fn() -> bool) {
 }
 
 /// Members with these data directories, at this index of the log.
-fn places(as_of: u64, directories: &[(i32, u8)]) -> Places {
+fn member_directories(as_of: u64, directories: &[(i32, u8)]) -> MemberDirectories {
     let member = |(node, directory): &(i32, u8)| Member::new(NodeId(*node), [*directory; 16], "host:1");
     let members: Members = directories.iter().filter_map(member).collect();
     let configuration = Configuration::of_voters(members.iter().map(Member::id));
-    Places::new(as_of, &Membership { configuration, members })
+    MemberDirectories::new(as_of, &Membership { configuration, members })
 }
 
 /// A running node cannot be replaced by one with the same id and another data directory, until the quorum has replaced
@@ -58,8 +58,8 @@ pub async fn have_one_data_directory(setup: &Setup) {
     assert_eq!(answers, Some((NodeId(2), [7; 16])), "the id must be available without a session");
 
     // The quorum has replaced the former node's directory with the latter's.
-    former.lanes.set_places(places(10, &[(1, 1), (2, 2)]));
-    one.lanes.set_places(places(20, &[(1, 1), (2, 7)]));
+    former.lanes.set_member_directories(member_directories(10, &[(1, 1), (2, 2)]));
+    one.lanes.set_member_directories(member_directories(20, &[(1, 1), (2, 7)]));
     former.lanes.set_peers(vec![peer(1, &one.address)]);
     let replaced = Replaced { directory_id: [7; 16], reported_by: NodeId(1) };
     until("that it was replaced", || former.lanes.identity().replaced().as_ref() == Some(&replaced)).await;

@@ -19,7 +19,7 @@ pub type StartIn = Arc<dyn Fn(&Path) -> Arc<dyn WalEngine> + Send + Sync>;
 
 /// A temporary directory, deleted with the store, and the function that starts an engine on it.
 pub struct Directory {
-    place: TempDir,
+    scratch: TempDir,
     start: StartIn,
 }
 
@@ -30,19 +30,19 @@ impl Directory {
     }
 
     fn with(start: StartIn) -> Self {
-        let place = tempfile::tempdir().unwrap_or_else(|error| panic!("no directory for temporary files: {error}"));
-        Self { place, start }
+        let scratch = tempfile::tempdir().unwrap_or_else(|error| panic!("no directory for temporary files: {error}"));
+        Self { scratch, start }
     }
 }
 
 impl Store for Directory {
     fn start(&self) -> Arc<dyn WalEngine> {
-        (self.start)(&self.place.path().join("data"))
+        (self.start)(&self.scratch.path().join("data"))
     }
 
     fn after_kill(&self) -> Option<Box<dyn Store>> {
         let left = Self::with(self.start.clone());
-        let copied = copy_tree_in_use(&self.place.path().join("data"), &left.place.path().join("data"));
+        let copied = copy_tree_in_use(&self.scratch.path().join("data"), &left.scratch.path().join("data"));
         copied.unwrap_or_else(|failure| panic!("the store cannot be copied: {failure}"));
         Some(Box::new(left))
     }

@@ -32,9 +32,9 @@ fn append_from_many(log: &Log, payload_bytes: usize) {
             scope.spawn(|| {
                 for _ in 0..APPENDS {
                     let ordered = loop {
-                        let turn = host.lock();
+                        let guard = host.lock();
                         let ordered = log.order(run_of(log.state().end.0, 1, 0, 0, payload_bytes));
-                        drop(turn);
+                        drop(guard);
                         match ordered {
                             Ok(ordered) => break ordered,
                             Err(Refused::Busy) => thread::yield_now(),
@@ -140,10 +140,10 @@ declare_rules! {
             for _ in 0..APPENDERS {
                 scope.spawn(|| {
                     for _ in 0..APPENDS / 5 {
-                        let turn = host.lock();
+                        let guard = host.lock();
                         let base = log.state().end;
                         let ordered = log.order(run_of(base.0, 1, 0, 0, 100));
-                        drop(turn);
+                        drop(guard);
                         at_least(ok(block_on(log.try_sync(base + 1)), "sync"), base + 1, "ck_result.offset of sync");
                         ok(block_on(ok(ordered, "append")), "the completion of append");
                     }

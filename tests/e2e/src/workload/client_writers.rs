@@ -80,10 +80,10 @@ impl ClientWriter {
 }
 
 fn written(name: &'static str, events: &[Value]) -> Written {
-    let place = |event: &Value| {
+    let position_of = |event: &Value| {
         let number = |name: &str| event[name].as_i64().expect("a number");
         (number("value") as u64, (number("partition") as i32, number("offset")))
     };
-    let acknowledged = events.iter().filter(|event| event["event"] == "acknowledged").map(place).collect();
+    let acknowledged = events.iter().filter(|event| event["event"] == "acknowledged").map(position_of).collect();
     Written { name, acknowledged, renumbered: 0 }
 }

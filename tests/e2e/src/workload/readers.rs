@@ -117,24 +117,24 @@ impl Readers {
     pub fn finish(mut self, writers: &[Written]) -> Vec<Value> {
         let values = writers.iter().flat_map(|of| of.acknowledged.keys().map(|number| format!("{}:{number}", of.name)));
         let mut missing: BTreeSet<String> = values.collect();
-        let mut note = |events: &[Value]| {
+        let mut record_events = |events: &[Value]| {
             records(events).for_each(|record| _ = missing.remove(record["value"].as_str().unwrap_or_default()));
             missing.first().cloned()
         };
-        self.ended.iter().for_each(|(_, events)| _ = note(events));
+        self.ended.iter().for_each(|(_, events)| _ = record_events(events));
         let began = Instant::now();
-        let mut noted = vec![0; self.members.len()];
-        let mut note_new = |(member, noted): (&Running, &mut usize)| {
-            member.read_events(|events| note(&events[std::mem::replace(noted, events.len())..]))
+        let mut recorded = vec![0; self.members.len()];
+        let mut record_new = |(member, recorded): (&Running, &mut usize)| {
+            member.read_events(|events| record_events(&events[std::mem::replace(recorded, events.len())..]))
         };
-        while let Some(value) = self.members().zip(&mut noted).map(&mut note_new).last().flatten() {
+        while let Some(value) = self.members().zip(&mut recorded).map(&mut record_new).last().flatten() {
             assert!(began.elapsed() < TIMEOUT, "the group {} has not read {value}", self.group);
             std::thread::sleep(Duration::from_millis(200));
         }
         let names: Vec<_> = self.members.keys().copied().collect();
         names.into_iter().for_each(|name| self.leave(name));
         self.ended.iter().for_each(|(name, events)| check_order(name, events));
-        let all = || self.ended.iter().flat_map(|(_, events)| records(events)).map(place);
+        let all = || self.ended.iter().flat_map(|(_, events)| records(events)).map(position_of);
         let (read, different) = (all().count(), all().collect::<BTreeSet<_>>().len());
         eprintln!("{}: {different} records, {} read again", self.group, read - different);
         self.ended.into_iter().flat_map(|(_, events)| events).filter(|event| event["event"] == "warning").collect()
@@ -145,7 +145,7 @@ fn records(events: &[Value]) -> impl Iterator<Item = &Value> {
     events.iter().filter(|event| event["event"] == "record")
 }
 
-fn place(record: &Value) -> (i64, i64) {
+fn position_of(record: &Value) -> (i64, i64) {
     (record["partition"].as_i64().expect("a partition"), record["offset"].as_i64().expect("an offset"))
 }
 
@@ -163,7 +163,7 @@ fn check_order(name: &str, events: &[Value]) {
             Some("assigned") => held = named.map(|one| (one, held.get(&one).copied().flatten())).collect(),
             Some("revoked") => named.for_each(|one| _ = held.remove(&one)),
             Some("record") => {
-                let (partition, offset) = place(event);
+                let (partition, offset) = position_of(event);
                 // franz-go calls its listeners from another thread, so records of a revoked partition may still follow.
                 let last = held.get_mut(&partition).and_then(|last| last.replace(offset));
                 let is_repeated = resumed.remove(&partition) && last == Some(offset);

@@ -43,7 +43,7 @@ pub fn topic(number: u64) -> String {
 }
 
 /// The topic and the partition of a record.
-fn place(number: u64, topics: u64) -> (String, i32) {
+fn destination(number: u64, topics: u64) -> (String, i32) {
     (topic(number / PARTITIONS % topics), (number % PARTITIONS) as i32)
 }
 
@@ -111,7 +111,7 @@ impl Wide {
         plain.producer.flush(TIMEOUT).expect("every record is acknowledged or refused");
         let mut writers = [self.deliveries.written(PLAIN, plain.sent), committed];
         for (number, (partition, _)) in writers.iter_mut().flat_map(|writer| &mut writer.acknowledged) {
-            *partition = index(&place(*number, self.topics).0, *partition);
+            *partition = index(&destination(*number, self.topics).0, *partition);
         }
         (writers, self.groups)
     }
@@ -164,7 +164,7 @@ impl Plain {
     fn send(&mut self, records: u64, bytes: usize) {
         let value = vec![b'v'; bytes];
         for number in self.sent..self.sent + records {
-            let ((topic, partition), key) = (place(number, self.topics), format!("{PLAIN}:{number}"));
+            let ((topic, partition), key) = (destination(number, self.topics), format!("{PLAIN}:{number}"));
             WAIT.until("the producer takes a record", || {
                 let record = BaseRecord::with_opaque_to(&topic, Box::new(number)).partition(partition);
                 self.producer.send(record.key(&key).payload(&value)).map_err(|(why, _)| why)
@@ -184,14 +184,14 @@ fn transact(cluster: &Cluster, topics: u64) -> Repeating<Acknowledged> {
         producer.begin_transaction().expect("a transaction begins");
         let numbers = attempt * RECORDS..(attempt + 1) * RECORDS;
         let is_sent = numbers.clone().all(|number| {
-            let ((topic, partition), key) = (place(number, topics), format!("{TRANSACTIONS}:{number}"));
+            let ((topic, partition), key) = (destination(number, topics), format!("{TRANSACTIONS}:{number}"));
             producer.send(BaseRecord::to(&topic).partition(partition).key(&key).payload("v")).is_ok()
         });
         // An abort would drop the records that are still in the client.
         producer.flush(TIMEOUT).expect("every record is acknowledged or refused");
         let commits = is_sent && attempt % ABORT_EVERY != 0 && producer.commit_transaction(TIMEOUT).is_ok();
         match commits {
-            true => committed.extend(numbers.map(|number| (number, (place(number, topics).1, -1)))),
+            true => committed.extend(numbers.map(|number| (number, (destination(number, topics).1, -1)))),
             false => producer.abort_transaction(TIMEOUT).expect("aborted"),
         }
         commits
@@ -255,7 +255,7 @@ fn read_all(cluster: &Cluster, topics: u64) -> Read {
     let mut config = client(cluster);
     config.set("group.id", "reader").set("enable.auto.commit", "false").set("enable.partition.eof", "true");
     let (mut reader, mut all) = (Reader::new(&mut config), TopicPartitionList::new());
-    for (topic, partition) in (0..topics * PARTITIONS).map(|number| place(number, topics)) {
+    for (topic, partition) in (0..topics * PARTITIONS).map(|number| destination(number, topics)) {
         all.add_partition_offset(&topic, partition, Offset::Offset(0)).expect("an offset");
     }
     reader.consumer.assign(&all).expect("assigned");

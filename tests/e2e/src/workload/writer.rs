@@ -1,6 +1,6 @@
 //! A librdkafka producer that writes until it is stopped.
 
-use super::{Acknowledged, KEYS, PARTITIONS, Place, TOPIC, Written, client, partition_of};
+use super::{Acknowledged, KEYS, PARTITIONS, RecordPosition, TOPIC, Written, client, partition_of};
 use crate::cluster::{Cluster, TIMEOUT};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, ThreadedProducer};
@@ -21,7 +21,7 @@ pub const NAME: &str = "librdkafka";
 #[derive(Clone, Default)]
 pub(super) struct DeliveryLog {
     /// Each value's position, and the time of its acknowledgement.
-    acknowledged: Arc<Mutex<BTreeMap<u64, (Place, Instant)>>>,
+    acknowledged: Arc<Mutex<BTreeMap<u64, (RecordPosition, Instant)>>>,
     refused: Arc<AtomicU64>,
     /// See [`super::Written::renumbered`].
     renumbered: Arc<AtomicU64>,
@@ -43,7 +43,7 @@ impl DeliveryLog {
         let deliveries = self.acknowledged.lock().expect("no callback panics");
         assert_eq!(deliveries.len() as u64, sent, "every value is acknowledged");
         let renumbered = self.renumbered.load(Ordering::SeqCst);
-        let acknowledged = deliveries.iter().map(|(value, (place, _))| (*value, *place)).collect();
+        let acknowledged = deliveries.iter().map(|(value, (position, _))| (*value, *position)).collect();
         Written { name, acknowledged, renumbered }
     }
 }
@@ -66,8 +66,8 @@ impl ProducerContext for DeliveryLog {
     fn delivery(&self, result: &DeliveryResult<'_>, value: Box<u64>) {
         match result {
             Ok(message) => {
-                let place = (message.partition(), message.offset());
-                self.acknowledged.lock().expect("no callback panics").insert(*value, (place, Instant::now()));
+                let position = (message.partition(), message.offset());
+                self.acknowledged.lock().expect("no callback panics").insert(*value, (position, Instant::now()));
             }
             Err((why, _)) => {
                 eprintln!("{NAME}: {value} was refused: {why}");
@@ -167,7 +167,7 @@ impl Writer {
     /// The values acknowledged so far.
     pub fn acknowledged(&self) -> Acknowledged {
         let deliveries = self.deliveries.acknowledged.lock().expect("no callback panics");
-        deliveries.iter().map(|(value, (place, _))| (*value, *place)).collect()
+        deliveries.iter().map(|(value, (position, _))| (*value, *position)).collect()
     }
 
     /// Stops writing and waits until every value is acknowledged.

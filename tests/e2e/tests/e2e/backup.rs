@@ -120,7 +120,7 @@ fn consumer(cluster: &Cluster, group: &str) -> BaseConsumer {
     config.set("isolation.level", "read_committed").set("fetch.wait.max.ms", "10").create().expect("a consumer")
 }
 
-fn place(topic: &str, partition: i32, offset: Offset) -> TopicPartitionList {
+fn offset_list(topic: &str, partition: i32, offset: Offset) -> TopicPartitionList {
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(topic, partition, offset).expect("an offset");
     list
@@ -129,7 +129,7 @@ fn place(topic: &str, partition: i32, offset: Offset) -> TopicPartitionList {
 /// The committed values of a partition, with their offsets.
 fn read(cluster: &Cluster, topic: &str, partition: i32) -> Vec<(i64, String)> {
     let (consumer, mut values) = (consumer(cluster, "reader"), Vec::new());
-    consumer.assign(&place(topic, partition, Offset::Beginning)).expect("assigned");
+    consumer.assign(&offset_list(topic, partition, Offset::Beginning)).expect("assigned");
     loop {
         match consumer.poll(TIMEOUT).expect("a record or the end") {
             Ok(record) => {
@@ -142,7 +142,8 @@ fn read(cluster: &Cluster, topic: &str, partition: i32) -> Vec<(i64, String)> {
 }
 
 fn committed(cluster: &Cluster, group: &str, topic: &str, partition: usize) -> i64 {
-    let found = consumer(cluster, group).committed_offsets(place(topic, partition as i32, Offset::Invalid), TIMEOUT);
+    let found =
+        consumer(cluster, group).committed_offsets(offset_list(topic, partition as i32, Offset::Invalid), TIMEOUT);
     found.expect("an answer").elements()[0].offset().to_raw().expect("a number")
 }
 
@@ -163,7 +164,7 @@ fn pay(producer: &BaseProducer, group: &BaseConsumer, name: &str, number: i64) -
         producer.send(BaseRecord::<(), _>::to(LEDGER).partition(partition).payload(&value)).map_err(|(why, _)| why)?;
     }
     let partition = name.strip_prefix("payer-").map_or(0, |payer| payer.parse().expect("a number"));
-    let offsets = place(LEDGER, partition, Offset::Offset(number));
+    let offsets = offset_list(LEDGER, partition, Offset::Offset(number));
     producer.send_offsets_to_transaction(&offsets, &group.group_metadata().expect("a group"), TIMEOUT)?;
     while producer.in_flight_count() > 0 {
         producer.poll(Duration::from_millis(1));
@@ -294,7 +295,7 @@ fn a_busy_cluster_is_backed_up_and_restored_and_grows_again() {
         let follower: BaseConsumer = follower.set("group.id", "follower").create().expect("a consumer");
         let follow = move || {
             let (_, end) = follower.fetch_watermarks(TOPIC, 0, Duration::from_secs(1))?;
-            follower.commit(&place(TOPIC, 0, Offset::Offset(end)), CommitMode::Sync)
+            follower.commit(&offset_list(TOPIC, 0, Offset::Offset(end)), CommitMode::Sync)
         };
         cluster.wait("a group has an offset", |_| follow().is_ok());
         let stop = &stop;

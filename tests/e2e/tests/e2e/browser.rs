@@ -134,7 +134,7 @@ fn records_are_searched_followed_and_linked() {
 
 #[test]
 #[ignore = "run by tests/run"]
-fn a_search_is_in_the_address_and_marks_its_matches_as_text() {
+fn a_search_is_in_the_address_and_highlights_its_matches_as_text() {
     if is_missing("browser") {
         return;
     }

@@ -252,7 +252,7 @@ fn bench_cluster_checks_every_record_of_started_and_running_nodes() {
 
 #[test]
 #[ignore = "run by tests/run"]
-fn bench_transports_names_what_the_nodes_use_and_stops_without_remains() {
+fn bench_transports_names_what_the_nodes_use_and_stops_without_leftovers() {
     stop_bench_transports();
 }
 

@@ -373,7 +373,7 @@ fn topic_command(cluster: &Cluster, words: &str) -> String {
 }
 
 /// The soft-deleted bytes of the running nodes.
-fn kept_bytes(cluster: &Cluster) -> Vec<u64> {
+fn soft_deleted_bytes(cluster: &Cluster) -> Vec<u64> {
     let of = |metrics: String| {
         metrics.lines().find_map(|line| line.strip_prefix("chronik_storage_kept_bytes ")?.parse().ok())
     };
@@ -395,9 +395,9 @@ fn a_deletion_and_a_lower_retention_are_undone_although_nodes_fail() {
     let reader = |cluster: &Cluster| -> BaseConsumer {
         workload::client(cluster).set("group.id", "billing").create().expect("a consumer")
     };
-    let mut place = TopicPartitionList::new();
-    place.add_partition_offset(TOPIC, 0, Offset::Offset(1)).expect("an offset");
-    cluster.wait("the offset is committed", |cluster| reader(cluster).commit(&place, CommitMode::Sync).is_ok());
+    let mut offset_list = TopicPartitionList::new();
+    offset_list.add_partition_offset(TOPIC, 0, Offset::Offset(1)).expect("an offset");
+    cluster.wait("the offset is committed", |cluster| reader(cluster).commit(&offset_list, CommitMode::Sync).is_ok());
     let is_committed = |cluster: &Cluster, offset| {
         let mut asked = TopicPartitionList::new();
         asked.add_partition(TOPIC, 0);
@@ -416,7 +416,7 @@ fn a_deletion_and_a_lower_retention_are_undone_although_nodes_fail() {
     cluster.wait("all replicas are in sync", Cluster::is_whole);
     topic_command(&cluster, "delete t");
     cluster.wait("the offset is gone", |cluster| is_committed(cluster, Offset::Invalid));
-    cluster.wait("all nodes keep the logs", |cluster| kept_bytes(cluster).iter().all(|bytes| *bytes > 0));
+    cluster.wait("all nodes keep the logs", |cluster| soft_deleted_bytes(cluster).iter().all(|bytes| *bytes > 0));
     cluster.kill(1);
     std::fs::remove_dir_all(cluster.data(1)).expect("the disk is lost");
     cluster.restart(1);

@@ -37,7 +37,7 @@ fn add_visitor(site: &Site, number: usize) -> Visitor {
     let add = |rule: &str| site.admin(&Vec::from_iter(format!("acl add --principal {user} {rule}").split(' ')));
     site.add_user(&user);
     add("--consumer --prefixed --topic topic- --group group-");
-    let denied = (1..=DENIED).map(|place| format!(" --topic topic-{:04}", number * DENIED + place));
+    let denied = (1..=DENIED).map(|index| format!(" --topic topic-{:04}", number * DENIED + index));
     add(&format!("--deny --operation all{}", String::from_iter(denied)));
     if number.is_multiple_of(4) {
         add("--operation alter --cluster");

@@ -260,7 +260,7 @@ fn a_broker_with_a_full_disk_refuses_writes_serves_reads_and_recovers() {
 
 #[test]
 #[ignore = "run by tests/run"]
-fn a_lower_limit_makes_room_on_a_disk_that_one_segment_has_filled() {
+fn a_lower_limit_frees_space_on_a_disk_that_one_segment_has_filled() {
     let Some(disk) = Disk::mounted() else { return };
     let broker = Broker::in_directory(&[], Some(&disk.path.join("data")));
     create_topics(&broker, &["large"]);

@@ -20,9 +20,9 @@ pub struct Impairable(TempDir);
 impl Impairable {
     pub fn build() -> Self {
         let built = Self(tempfile::tempdir().expect("a directory"));
-        let (place, source) = (built.0.path(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/impaired.c"));
-        let (library, mut cc) = (place.join("impaired.so"), Command::new("cc"));
-        cc.args(["-shared", "-fPIC", &format!("-DPLACE={place:?}"), "-o"]).args([&library, &source]);
+        let (scratch, source) = (built.0.path(), Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/impaired.c"));
+        let (library, mut cc) = (scratch.join("impaired.so"), Command::new("cc"));
+        cc.args(["-shared", "-fPIC", &format!("-DPLACE={scratch:?}"), "-o"]).args([&library, &source]);
         assert!(cc.status().is_ok_and(|status| status.success()));
         let script = format!(
             "#!/bin/sh\nLD_PRELOAD={library:?} exec {:?} \"$@\" --set topics.retention_check_interval_ms=1000\n",

@@ -41,10 +41,10 @@ impl Libraries {
         let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../plugins/examples/plain-c/plain.c");
         let text = fs::read_to_string(source).expect("the example is there");
         assert!(from.is_empty() || text.matches(from).count() == 1, "the example has changed: {from}");
-        let place = tempfile::tempdir().expect("a temporary directory");
-        let source = place.path().join("plain.c");
+        let scratch = tempfile::tempdir().expect("a temporary directory");
+        let source = scratch.path().join("plain.c");
         fs::write(&source, if from.is_empty() { text } else { text.replace(from, to) }).expect("written");
-        Self::of(&chronik_plugin_plain_c::compile(&source, place.path()).expect("a C compiler builds it"))
+        Self::of(&chronik_plugin_plain_c::compile(&source, scratch.path()).expect("a C compiler builds it"))
     }
 
     /// The example with an embedded database.

@@ -247,8 +247,8 @@ const WORKERS: usize = 20;
 const SHORT_LOCK: Duration = Duration::from_secs(3);
 
 /// One in ten never answers. So each partition also has a worker that does.
-fn worker(queue: &Queue, go: &Client, place: usize) -> Running {
-    queue.worker(go, &[("work-ms", "200"), ("silent", &(place.is_multiple_of(10)).to_string())])
+fn worker(queue: &Queue, go: &Client, index: usize) -> Running {
+    queue.worker(go, &[("work-ms", "200"), ("silent", &(index.is_multiple_of(10)).to_string())])
 }
 
 /// Replaces one worker each second, until the sender is dropped. Returns the events of all, in the order of their start.
@@ -275,7 +275,7 @@ fn no_job_is_lost_while_workers_and_nodes_are_killed() {
     queue.write(0..JOBS);
     let mut workers = vec![worker(&queue, &go, 0)];
     workers[0].wait_for("jobs", |events| events.first().map(drop));
-    workers.extend((1..WORKERS).map(|place| worker(&queue, &go, place)));
+    workers.extend((1..WORKERS).map(|index| worker(&queue, &go, index)));
     queue.wait_until_finished(JOBS);
 
     let events = std::thread::scope(|scope| {

@@ -5,7 +5,7 @@ mod commands;
 mod defaults;
 mod engines;
 mod migration;
-mod spares;
+mod stale_copies;
 mod transports;
 
 use chronik_e2e::broker::binary;

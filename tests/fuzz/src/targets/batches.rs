@@ -107,8 +107,8 @@ fn look_at(taken: &Batch, sent: &Batch, topic: &Topic) {
     assert_eq!(i64::from(header.records_count), i64::from(header.last_offset_delta) + 1);
     assert_eq!(header.records_count, sent.header.records_count);
     // A leader assigns the offset, whatever the producer has sent.
-    let placed = Header { base_offset: Offset::ZERO, ..*header };
-    assert_eq!(placed.next_offset().0, i64::from(header.records_count));
+    let rebased = Header { base_offset: Offset::ZERO, ..*header };
+    assert_eq!(rebased.next_offset().0, i64::from(header.records_count));
     let is_compressed = sent.header.attributes.compression() != Some(Compression::None);
     let Topic(requirements) = topic;
     let was_looked_into = !is_compressed
@@ -129,7 +129,7 @@ fn copy(sent: &Bytes) {
         let (copied, sent) = (copied.batch(), Batch::split_from(&mut rest).expect("it was accepted"));
         assert!(copied.is_intact() && copied.records == sent.records, "the copy differs");
         assert_eq!(copied.header.is_idempotent(), sent.header.is_idempotent());
-        producers.note(&copied.header, EndMarker::of(copied), NOW, Offset::ZERO);
+        producers.record(&copied.header, EndMarker::of(copied), NOW, Offset::ZERO);
     }
 }
 

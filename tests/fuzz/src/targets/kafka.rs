@@ -213,8 +213,8 @@ impl Target for Messages {
                 // The position where decoding stopped distinguishes errors. Positions after the first fields are
                 // grouped.
                 let at = if error.at < 32 { error.at } else { 32 + error.at.ilog2() as usize };
-                let mark = (index, way, std::mem::discriminant(&error.what), at);
-                Seen::refused(mark, Some(CHOICE_BYTES + error.at))
+                let fingerprint = (index, way, std::mem::discriminant(&error.what), at);
+                Seen::refused(fingerprint, Some(CHOICE_BYTES + error.at))
             }
         }
     }

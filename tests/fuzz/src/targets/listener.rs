@@ -338,15 +338,15 @@ fn send_input(address: SocketAddr, mut input: &[u8]) -> io::Result<Observed> {
         let length = usize::from(u16::from_be_bytes([head[1], head[2]])).min(rest.len());
         let (bytes, rest) = rest.split_at(length);
         input = rest;
-        let place = &mut connections[usize::from(head[0]) % CONNECTIONS];
-        if place.is_none() {
+        let slot = &mut connections[usize::from(head[0]) % CONNECTIONS];
+        if slot.is_none() {
             let stream = TcpStream::connect(address)?;
             stream.set_read_timeout(Some(LISTEN_FOR))?;
             stream.set_write_timeout(Some(LISTEN_FOR))?;
             stream.set_nodelay(true)?;
-            *place = Some(Rude { stream, asked: Vec::new() });
+            *slot = Some(Rude { stream, asked: Vec::new() });
         }
-        let Some(rude) = place else { continue };
+        let Some(rude) = slot else { continue };
         let asked = asked(bytes);
         observed.has_asked |= asked.is_some();
         rude.asked.extend(asked);
@@ -354,7 +354,7 @@ fn send_input(address: SocketAddr, mut input: &[u8]) -> io::Result<Observed> {
         let _closed = rude.stream.write_all(bytes);
         match head[0] >> 6 {
             // Closes the connection without reading.
-            1 => drop(place.take()),
+            1 => drop(slot.take()),
             2 => drop(listen(&mut rude.stream)),
             _ => {}
         }
@@ -414,9 +414,9 @@ impl Target for Listeners {
     }
 
     fn feed(&self, input: &[u8]) -> Seen {
-        let mut place = BROKER.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = BROKER.lock().unwrap_or_else(PoisonError::into_inner);
         // The broker is removed during the execution, so that a new one is started after a finding.
-        let mut broker = match place.take() {
+        let mut broker = match slot.take() {
             Some(broker) => broker,
             None => Running::start().unwrap_or_else(|why| panic!("no broker: {why}")),
         };
@@ -435,7 +435,7 @@ impl Target for Listeners {
         if broker.stories >= STORIES_MAX {
             broker.stop();
         } else {
-            *place = Some(broker);
+            *slot = Some(broker);
         }
         match observed {
             Ok(Observed { by_api, ends, has_asked: true }) => Seen::taken((by_api, ends)),

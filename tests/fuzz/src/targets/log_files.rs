@@ -343,7 +343,7 @@ impl Target for LogFiles {
             Err(why) => Seen::refused(why, None),
             Ok(all) => {
                 let mut is_taken = false;
-                let marks: Vec<_> = all
+                let fingerprints: Vec<_> = all
                     .iter()
                     .map(|(partition, found)| match found {
                         Found::Refused(why) => {
@@ -353,12 +353,16 @@ impl Target for LogFiles {
                         Found::Log(state, served) => {
                             is_taken |= !served.is_empty() || state.end > Offset::ZERO;
                             let error = served.iter().any(|one| matches!(one, Served::Error(_)));
-                            let place = (about(state.start.0 as usize), about(state.end.0 as usize));
-                            (*partition, served.len(), place.0 * 64 + place.1, format!("{error}"))
+                            let bounds = (about(state.start.0 as usize), about(state.end.0 as usize));
+                            (*partition, served.len(), bounds.0 * 64 + bounds.1, format!("{error}"))
                         }
                     })
                     .collect();
-                if is_taken { Seen::taken((files.len(), marks)) } else { Seen::refused((files.len(), marks), None) }
+                if is_taken {
+                    Seen::taken((files.len(), fingerprints))
+                } else {
+                    Seen::refused((files.len(), fingerprints), None)
+                }
             }
         }
     }

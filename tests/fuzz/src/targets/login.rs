@@ -142,7 +142,7 @@ async fn send(dispatcher: &mut Dispatcher, frame: &[u8]) -> bool {
     match dispatcher.dispatch(Bytes::copy_from_slice(frame)) {
         Err(_) => false,
         Ok(Answer::Ready(_) | Answer::Nothing) => true,
-        Ok(Answer::Later(mut working) | Answer::InTurn(mut working) | Answer::Exclusive(mut working)) => {
+        Ok(Answer::Later(mut working) | Answer::InOrder(mut working) | Answer::Exclusive(mut working)) => {
             poll_fn(|context| match working.as_mut().poll(context) {
                 // Does not wait for the delay of a refusal.
                 Poll::Pending if IS_DENIED.load(Ordering::SeqCst) => Poll::Ready(false),
@@ -169,7 +169,7 @@ async fn converse(mut dispatcher: Dispatcher, mut input: &[u8]) -> Seen {
         assert!(key.is_some() || has_handshake, "a frame is served that does not belong to a login");
         served.push(key);
         assert!(served.len() <= 20, "a client without a login may send any number of frames");
-        match dispatcher.newcomer() {
+        match dispatcher.unauthenticated() {
             Ok(Some(_)) => {}
             Ok(None) => {
                 assert!(HAS_SIGNED.load(Ordering::SeqCst), "a client is logged in without a proof");

@@ -13,8 +13,8 @@ use chronik_core::metadata::controller::{
     self, AlterPartitionError, AlterPartitions, FirstStart, Heartbeat, HeartbeatAnswer, Lost, NewTopic,
     ProducerIdBlock, Registration, WantedInSync, supported_features,
 };
+use chronik_core::metadata::demotion_reasons::{BrokerDemotionReasons, DemotionReason, DemotionReasons};
 use chronik_core::metadata::image::Listener;
-use chronik_core::metadata::obstacles::{BrokerObstacles, Obstacle, Obstacles};
 use chronik_core::metadata::raft::store::survey;
 use chronik_core::metadata::raft::{
     Configuration, Effect, Input, Member, Members, MetadataRaft, Plan, Recovered, Report, Settings, VoterChange,
@@ -119,7 +119,7 @@ pub(super) fn requests() -> Vec<Request> {
             applied: Offset(9),
             offline: vec![log],
             wants_shutdown: true,
-            obstacles: obstacles(),
+            demotion_reasons: demotion_reasons(),
             unreachable: [NODES[2]].into(),
         }),
         Request::AlterPartitions(asked(2)),
@@ -134,8 +134,8 @@ pub(super) fn requests() -> Vec<Request> {
     ]
 }
 
-fn obstacles() -> BrokerObstacles {
-    [(Obstacle::NoRoom, "/data".to_owned())].into()
+fn demotion_reasons() -> BrokerDemotionReasons {
+    [(DemotionReason::NoSpace, "/data".to_owned())].into()
 }
 
 /// The controller's responses.
@@ -146,10 +146,10 @@ pub(super) fn answers() -> Vec<Answer> {
         Answer::Refused(RequestError::NotAdmitted("why".into())),
         Answer::Refused(RequestError::RegisteredSince { present: Some(Offset(5)) }),
         Answer::Registered { broker_epoch: Offset(5) },
-        Answer::Heartbeat(HeartbeatAnswer { fenced: true, may_stop: false, obstacles: Default::default() }),
+        Answer::Heartbeat(HeartbeatAnswer { fenced: true, may_stop: false, demotion_reasons: Default::default() }),
         Answer::Heartbeat(HeartbeatAnswer {
-            obstacles: Arc::new(Obstacles {
-                brokers: [(NODES[1], obstacles())].into(),
+            demotion_reasons: Arc::new(DemotionReasons {
+                brokers: [(NODES[1], demotion_reasons())].into(),
                 cut_links: [(NODES[0], NODES[2])].into(),
             }),
             ..HeartbeatAnswer::default()
@@ -373,20 +373,21 @@ fn story(input: &[u8]) -> Seen {
     }
     let dropped: Vec<_> = node.machine.dropped().keys().copied().map(|why| format!("{why:?}")).collect();
     let role = node.machine.role();
-    let mark = (role.is_leader, role.leader, about(node.applied.0 as usize), node.said, dropped, about(messages));
-    if messages > 0 && bad == 0 { Seen::taken(mark) } else { Seen::refused((mark, bad.min(2)), None) }
+    let fingerprint =
+        (role.is_leader, role.leader, about(node.applied.0 as usize), node.said, dropped, about(messages));
+    if messages > 0 && bad == 0 { Seen::taken(fingerprint) } else { Seen::refused((fingerprint, bad.min(2)), None) }
 }
 
 /// Applies entries of the metadata log.
 fn entries(input: &[u8]) -> Seen {
     let mut image = image().clone();
-    let mut marks: Vec<String> = Vec::new();
+    let mut fingerprints: Vec<String> = Vec::new();
     let mut is_taken = false;
     for (_, piece) in pieces(input) {
         let facts = match Facts::from_bytes(piece) {
             Ok(facts) => facts,
             Err(why) => {
-                marks.push(format!("{why:?}").chars().take(20).collect());
+                fingerprints.push(format!("{why:?}").chars().take(20).collect());
                 continue;
             }
         };
@@ -403,20 +404,20 @@ fn entries(input: &[u8]) -> Seen {
                 is_taken = true;
                 for record in &facts.records {
                     let kind = format!("{record:?}");
-                    marks.push(kind.chars().take_while(char::is_ascii_alphabetic).collect());
+                    fingerprints.push(kind.chars().take_while(char::is_ascii_alphabetic).collect());
                 }
                 look_at(&image);
             }
-            Ok(Entry::Discarded(_)) => marks.push("discarded".into()),
+            Ok(Entry::Discarded(_)) => fingerprints.push("discarded".into()),
             Err(why) => {
                 assert_eq!(image, before, "a refused entry must not change the image");
-                marks.push(format!("{why:?}").chars().take_while(char::is_ascii_alphabetic).collect());
+                fingerprints.push(format!("{why:?}").chars().take_while(char::is_ascii_alphabetic).collect());
             }
         }
     }
-    marks.truncate(4);
-    marks.sort();
-    if is_taken { Seen::taken(marks) } else { Seen::refused(marks, None) }
+    fingerprints.truncate(4);
+    fingerprints.sort();
+    if is_taken { Seen::taken(fingerprints) } else { Seen::refused(fingerprints, None) }
 }
 
 /// Rebuilds an image from its own records and compares the two.
@@ -596,7 +597,7 @@ impl Target for Raft {
             Kind::Stored => stored(rest),
         };
         Seen {
-            mark: seen.mark ^ (kind as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15),
+            fingerprint: seen.fingerprint ^ (kind as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15),
             at: seen.at.map(|at| at + 1),
             ..seen
         }

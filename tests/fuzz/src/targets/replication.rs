@@ -236,7 +236,7 @@ impl Node {
             HostEffect::WatermarkAdvanced { .. } => self.said |= 512,
             HostEffect::Failed { .. } => self.said |= 1024,
             HostEffect::Offline(_) => self.said |= 2048,
-            HostEffect::NoRoom => self.said |= 4096,
+            HostEffect::NoSpace => self.said |= 4096,
         }
     }
 
@@ -442,8 +442,8 @@ impl Target for Replication {
         }
         let batches = node.read();
         let phase = node.phase().map(|phase| std::mem::discriminant(&phase));
-        let mark = (choice & 7, node.said, phase, about(batches), node.driver.has_failed());
-        if accepted > 0 && bad == 0 { Seen::taken(mark) } else { Seen::refused((mark, bad.min(2)), None) }
+        let fingerprint = (choice & 7, node.said, phase, about(batches), node.driver.has_failed());
+        if accepted > 0 && bad == 0 { Seen::taken(fingerprint) } else { Seen::refused((fingerprint, bad.min(2)), None) }
     }
 
     /// Shortens the last part to the input's end, and corrects the batches' checksums.

@@ -48,9 +48,9 @@ static KNOWN: LazyLock<Known> = LazyLock::new(|| {
     }
 });
 
-fn seen<T>(kind: u8, outcome: Result<T, impl ToString>, mark: impl FnOnce(T) -> usize) -> Seen {
+fn seen<T>(kind: u8, outcome: Result<T, impl ToString>, fingerprint: impl FnOnce(T) -> usize) -> Seen {
     match outcome {
-        Ok(message) => Seen::taken((kind, mark(message))),
+        Ok(message) => Seen::taken((kind, fingerprint(message))),
         Err(why) => Seen::refused((kind, why.to_string().chars().take(60).collect::<String>()), None),
     }
 }

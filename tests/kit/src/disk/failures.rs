@@ -30,9 +30,9 @@ pub(super) enum Operation {
 pub enum Cause {
     /// The device fails the operation.
     Device,
-    Room,
+    Space,
     /// Like `Room`, but only the sync reports it, and the data is lost.
-    RoomWhenSynced,
+    SpaceWhenSynced,
     Descriptors,
     Memory,
 }
@@ -41,8 +41,8 @@ impl Cause {
     fn concerns(self, operation: Operation) -> bool {
         match self {
             Self::Device => true,
-            Self::Room => matches!(operation, Operation::Create | Operation::Take),
-            Self::RoomWhenSynced => operation == Operation::Sync,
+            Self::Space => matches!(operation, Operation::Create | Operation::Take),
+            Self::SpaceWhenSynced => operation == Operation::Sync,
             Self::Descriptors => matches!(operation, Operation::Open | Operation::Create | Operation::SyncNames),
             Self::Memory => !matches!(operation, Operation::Sync | Operation::SyncNames),
         }
@@ -51,7 +51,7 @@ impl Cause {
     fn error(self) -> io::Error {
         match self {
             Self::Device => io::Error::other("the device has failed at this"),
-            Self::Room | Self::RoomWhenSynced => io::ErrorKind::StorageFull.into(),
+            Self::Space | Self::SpaceWhenSynced => io::ErrorKind::StorageFull.into(),
             // EMFILE, for which the standard library has no stable name.
             Self::Descriptors => io::Error::from_raw_os_error(24),
             Self::Memory => io::ErrorKind::OutOfMemory.into(),

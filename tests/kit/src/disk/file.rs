@@ -142,11 +142,11 @@ impl DiskFile for SimFile {
     fn allocate(&self, range: Range<u64>) -> io::Result<()> {
         let mut state = self.disk.state();
         let grows = range.end.saturating_sub(self.inode(&mut state)?.len() as u64);
-        let lacks_room = state.is_full || state.free_bytes().is_some_and(|free| free < grows);
+        let lacks_space = state.is_full || state.free_bytes().is_some_and(|free| free < grows);
         drop(state);
         match grows {
             0 => Ok(()),
-            _ if lacks_room => Err(io::ErrorKind::StorageFull.into()),
+            _ if lacks_space => Err(io::ErrorKind::StorageFull.into()),
             _ => self.set_len(range.end),
         }
     }

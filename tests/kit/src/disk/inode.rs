@@ -144,16 +144,16 @@ impl Inode {
         if length < at {
             resize(&mut self.now, at);
         }
-        let mut place = at;
+        let mut position = at;
         let mut replaced = Replaced::Zeros(0);
         for part in parts {
-            let over = part.len().min(self.now.len() - place);
-            replaced.extend(&self.now[place..place + over]);
-            self.now[place..place + over].copy_from_slice(&part[..over]);
+            let over = part.len().min(self.now.len() - position);
+            replaced.extend(&self.now[position..position + over]);
+            self.now[position..position + over].copy_from_slice(&part[..over]);
             self.now.extend_from_slice(&part[over..]);
-            place += part.len();
+            position += part.len();
         }
-        let written = place - at;
+        let written = position - at;
         self.changes.push(Undo::Write { at, written, replaced, length });
         written
     }

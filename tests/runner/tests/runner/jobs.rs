@@ -14,8 +14,8 @@ fn run(scripts: &[&str], limit: Duration) -> Summary {
         command.args(["-c", script]);
         Job { command, load: Alone, limit, after: Vec::new(), tag: ["one".to_owned(), "two".to_owned()] }
     });
-    let (place, mut summary) = (tempfile::tempdir().expect("a directory"), Summary::default());
-    let ran = jobs::run(jobs.collect(), 2, place.path(), |tests, ended| {
+    let (scratch, mut summary) = (tempfile::tempdir().expect("a directory"), Summary::default());
+    let ran = jobs::run(jobs.collect(), 2, scratch.path(), |tests, ended| {
         summary.count("part", &tests, &ended);
         assert_eq!(ended.log.exists(), !ended.succeeded(), "only the logs of failures are kept");
         Ok(())
@@ -26,8 +26,8 @@ fn run(scripts: &[&str], limit: Duration) -> Summary {
 
 #[test]
 fn a_hanging_test_is_named_and_ends_with_its_children() {
-    let place = tempfile::tempdir().expect("a directory");
-    let pipe = place.path().join("pipe");
+    let scratch = tempfile::tempdir().expect("a directory");
+    let pipe = scratch.path().join("pipe");
     assert!(Command::new("mkfifo").arg(&pipe).status().expect("it runs").success());
     let script =
         format!("trap '' TERM; echo 'test one ... ok'; (sleep 60; echo survived) > '{}' & wait", pipe.display());
@@ -73,14 +73,14 @@ fn processes_share_the_processors() {
 /// Runs scripts on one processor and in one directory. Each has a load, and the jobs that it waits for. Returns those that
 /// have ended, by their indexes.
 fn run_on_one_processor(scripts: &[(&str, Load, &[usize])]) -> Vec<(usize, Ended)> {
-    let place = tempfile::tempdir().expect("a directory");
+    let scratch = tempfile::tempdir().expect("a directory");
     let jobs = scripts.iter().enumerate().map(|(tag, (script, load, after))| {
         let mut command = Command::new("sh");
-        command.args(["-c", script]).current_dir(place.path());
+        command.args(["-c", script]).current_dir(scratch.path());
         Job { command, load: *load, limit: Duration::from_mins(1), after: after.to_vec(), tag }
     });
     let mut all = Vec::new();
-    let ran = jobs::run(jobs.collect(), 1, &place.path().join("logs"), |index, ended| {
+    let ran = jobs::run(jobs.collect(), 1, &scratch.path().join("logs"), |index, ended| {
         all.push((index, ended));
         Ok(())
     });

@@ -11,8 +11,8 @@ use std::process::Command;
 
 #[test]
 fn a_pass_counts_for_its_part_and_inputs_until_it_is_forgotten() {
-    let place = tempfile::tempdir().expect("a directory");
-    let read = |part, state| Passed::read(place.path(), part, state);
+    let scratch = tempfile::tempdir().expect("a directory");
+    let read = |part, state| Passed::read(scratch.path(), part, state);
     read("cluster", 12).add("one".to_owned()).expect("written");
     read("cluster", 13).add("two".to_owned()).expect("written");
     Passed::default().add("three".to_owned()).expect("nothing is written");
@@ -41,9 +41,9 @@ fn the_mutants_run_only_when_they_are_named_and_keep_their_passes() {
 
 #[test]
 fn a_line_that_was_not_written_completely_is_no_pass() {
-    let place = tempfile::tempdir().expect("a directory");
-    fs::write(place.path().join("cluster-000000000000000c"), "one\ntw").expect("written");
-    let passed = Passed::read(place.path(), "cluster", 12);
+    let scratch = tempfile::tempdir().expect("a directory");
+    fs::write(scratch.path().join("cluster-000000000000000c"), "one\ntw").expect("written");
+    let passed = Passed::read(scratch.path(), "cluster", 12);
     assert!(passed.contains("one") && !passed.contains("tw"));
 }
 
@@ -52,15 +52,15 @@ fn the_state_follows_the_content_of_the_inputs_and_not_the_commits() {
     if Command::new("git").arg("--version").output().is_err() {
         return println!("NOT RUN: it needs git");
     }
-    let place = tempfile::tempdir().expect("a directory");
+    let scratch = tempfile::tempdir().expect("a directory");
     let git = |words: &str| {
         let mut git = Command::new("git");
-        git.current_dir(place.path()).args(["-c", "user.name=test", "-c", "user.email=test@example.com"]);
+        git.current_dir(scratch.path()).args(["-c", "user.name=test", "-c", "user.email=test@example.com"]);
         output(git.args(words.split(' '))).expect(words);
     };
-    let write = |file: &str, text: &str| fs::write(place.path().join(file), text).expect("written");
+    let write = |file: &str, text: &str| fs::write(scratch.path().join(file), text).expect("written");
     let mut workspace = Workspace::read().expect("cargo reads it");
-    workspace.root = place.path().to_owned();
+    workspace.root = scratch.path().to_owned();
     let states = || {
         let snapshot = Snapshot::take(&workspace).expect("it is a repository");
         let part = |name| PARTS.iter().find(|part| part.name == name).expect(name);
@@ -83,6 +83,6 @@ fn the_state_follows_the_content_of_the_inputs_and_not_the_commits() {
     let after_edit = Snapshot::take(&workspace).expect("it is a repository");
     assert!(after_edit.was_edited_since(&before_edit, &PARTS[0], &workspace), "a test may have seen the change");
     assert!(!after_edit.was_edited_since(&after_edit, &PARTS[0], &workspace));
-    fs::remove_file(place.path().join("Cargo.lock")).expect("removed");
+    fs::remove_file(scratch.path().join("Cargo.lock")).expect("removed");
     assert_ne!(states()[0], first[0]);
 }

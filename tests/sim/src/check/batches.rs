@@ -3,20 +3,20 @@
 //! Logs grow at their end, and the rules look up each batch many times. A list takes less memory than a map, and a lookup
 //! touches fewer parts of it.
 
-use crate::facts::Placed;
+use crate::facts::LoggedBatch;
 use chronik_core::ids::Offset;
 use std::collections::VecDeque;
 use std::ops::{Bound, RangeBounds};
 
 #[derive(Clone, Debug, Default)]
-pub struct Batches(VecDeque<Placed>);
+pub struct Batches(VecDeque<LoggedBatch>);
 
 /// Most lookups are for one of this number of last batches.
 const RECENT: usize = 8;
 
 impl Batches {
     /// The index of the first batch with this base offset or a higher one.
-    fn place(&self, base: Offset) -> usize {
+    fn index(&self, base: Offset) -> usize {
         let recent = self.0.len().saturating_sub(RECENT);
         if self.0.get(recent).is_some_and(|batch| batch.base < base) {
             let later = self.0.range(recent..).rev().take_while(|batch| batch.base >= base).count();
@@ -25,36 +25,36 @@ impl Batches {
         self.0.partition_point(|batch| batch.base < base)
     }
 
-    pub fn get(&self, base: Offset) -> Option<&Placed> {
-        self.0.get(self.place(base)).filter(|batch| batch.base == base)
+    pub fn get(&self, base: Offset) -> Option<&LoggedBatch> {
+        self.0.get(self.index(base)).filter(|batch| batch.base == base)
     }
 
     /// Adds a batch, or replaces the one with the same base offset.
-    pub fn insert(&mut self, batch: Placed) {
-        let place = self.place(batch.base);
-        match self.0.get_mut(place) {
+    pub fn insert(&mut self, batch: LoggedBatch) {
+        let index = self.index(batch.base);
+        match self.0.get_mut(index) {
             Some(known) if known.base == batch.base => *known = batch,
-            Some(_) => self.0.insert(place, batch),
+            Some(_) => self.0.insert(index, batch),
             None => self.0.push_back(batch),
         }
     }
 
     /// The batches whose base offsets are in the range.
-    pub fn range(&self, range: impl RangeBounds<Offset>) -> impl DoubleEndedIterator<Item = &Placed> + Clone {
+    pub fn range(&self, range: impl RangeBounds<Offset>) -> impl DoubleEndedIterator<Item = &LoggedBatch> + Clone {
         let from = match range.start_bound() {
-            Bound::Included(base) => self.place(*base),
-            Bound::Excluded(base) => self.place(*base + 1),
+            Bound::Included(base) => self.index(*base),
+            Bound::Excluded(base) => self.index(*base + 1),
             Bound::Unbounded => 0,
         };
         let upto = match range.end_bound() {
-            Bound::Included(base) => self.place(*base + 1),
-            Bound::Excluded(base) => self.place(*base),
+            Bound::Included(base) => self.index(*base + 1),
+            Bound::Excluded(base) => self.index(*base),
             Bound::Unbounded => self.0.len(),
         };
         self.0.range(from..upto.max(from))
     }
 
-    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Placed> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &LoggedBatch> {
         self.0.iter()
     }
 
@@ -74,18 +74,18 @@ impl Batches {
 
     /// Removes the batch with this base offset and all later ones.
     pub fn remove_from(&mut self, base: Offset) {
-        self.0.truncate(self.place(base));
+        self.0.truncate(self.index(base));
     }
 }
 
-impl Extend<Placed> for Batches {
-    fn extend<T: IntoIterator<Item = Placed>>(&mut self, batches: T) {
+impl Extend<LoggedBatch> for Batches {
+    fn extend<T: IntoIterator<Item = LoggedBatch>>(&mut self, batches: T) {
         batches.into_iter().for_each(|batch| self.insert(batch));
     }
 }
 
-impl FromIterator<Placed> for Batches {
-    fn from_iter<T: IntoIterator<Item = Placed>>(batches: T) -> Self {
+impl FromIterator<LoggedBatch> for Batches {
+    fn from_iter<T: IntoIterator<Item = LoggedBatch>>(batches: T) -> Self {
         let mut all = Self::default();
         all.extend(batches);
         all
@@ -97,10 +97,10 @@ mod tests {
     use super::*;
     use chronik_core::ids::LeaderEpoch;
 
-    fn batch(base: i64, crc: u32) -> Placed {
+    fn batch(base: i64, crc: u32) -> LoggedBatch {
         let (base, next, epoch) = (Offset(base), Offset(base + 10), LeaderEpoch(0));
         let (producer, producer_epoch, sequence, last_sequence) = (-1, -1, -1, -1);
-        Placed { base, next, epoch, crc, producer, producer_epoch, sequence, last_sequence, is_filler: false }
+        LoggedBatch { base, next, epoch, crc, producer, producer_epoch, sequence, last_sequence, is_filler: false }
     }
 
     #[test]

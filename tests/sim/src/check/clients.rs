@@ -3,7 +3,7 @@
 
 use super::cluster_state::ClusterState;
 use super::{Rule, Violation, violation};
-use crate::facts::{Fact, Placed};
+use crate::facts::{Fact, LoggedBatch};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,7 @@ impl Rule for AcknowledgedBatches {
                 Ok(())
             }
             // If a topic may lose records, the state of its producers may be lost with them.
-            Fact::ToldNoPlace { log, producer, sequence }
+            Fact::ToldNoOffset { log, producer, sequence }
                 if cluster.histories.get(log).is_none_or(|history| history.unclean.is_none()) =>
             {
                 violation(
@@ -90,7 +90,7 @@ impl Rule for AcknowledgedBatches {
 }
 
 /// Whether the batch has sequence numbers. Those of coordinators have none.
-fn is_numbered(batch: &Placed) -> bool {
+fn is_numbered(batch: &LoggedBatch) -> bool {
     batch.producer >= 0 && batch.sequence >= 0
 }
 
@@ -105,7 +105,12 @@ enum Lost {
     WithCompaction,
 }
 
-fn in_order(log: &LogId, batch: &Placed, last: &mut BTreeMap<(i64, i16), i32>, lost: Lost) -> Result<(), Violation> {
+fn in_order(
+    log: &LogId,
+    batch: &LoggedBatch,
+    last: &mut BTreeMap<(i64, i16), i32>,
+    lost: Lost,
+) -> Result<(), Violation> {
     let before = last.insert((batch.producer, batch.producer_epoch), batch.last_sequence);
     match before {
         Some(before) if batch.sequence <= before => violation(

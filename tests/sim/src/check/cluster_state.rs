@@ -3,7 +3,7 @@
 use super::Violation;
 use super::batches::Batches;
 use super::compaction::{CompactedForms, SentRecords};
-use crate::facts::{Fact, Placed, Replica};
+use crate::facts::{Fact, LoggedBatch, Replica};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::remote::Pointer;
@@ -21,23 +21,23 @@ pub struct Content {
 
 impl Content {
     /// The batch that contains this offset.
-    pub fn at(&self, offset: Offset) -> Option<&Placed> {
+    pub fn at(&self, offset: Offset) -> Option<&LoggedBatch> {
         self.batches.range(..=offset).next_back().filter(|batch| batch.next > offset)
     }
 
     /// The batches with offsets from `from` on and below `upto`. A log may start inside its first batch.
-    pub fn between(&self, from: Offset, upto: Offset) -> impl Iterator<Item = &Placed> {
+    pub fn between(&self, from: Offset, upto: Offset) -> impl Iterator<Item = &LoggedBatch> {
         let first = self.at(from).map_or(from, |batch| batch.base);
         self.batches.range(first..upto.max(first))
     }
 
     /// The batches that a log which starts at `start` must still have after a restart.
-    fn durable_batches(&self, start: Offset) -> impl Iterator<Item = &Placed> {
+    fn durable_batches(&self, start: Offset) -> impl Iterator<Item = &LoggedBatch> {
         let below = start.min(self.durable_end)..self.durable_end;
         self.batches.range(below).filter(|batch| batch.next <= self.durable_end)
     }
 
-    fn has(&self, batch: &Placed) -> bool {
+    fn has(&self, batch: &LoggedBatch) -> bool {
         self.batches.get(batch.base).is_some_and(|own| ClusterState::is_same(own, batch))
     }
 
@@ -101,7 +101,7 @@ impl CommittedHistory {
         self.reconciled = self.unclean;
         // Records that were deleted on other replicas count too, since this one may have no others. Its log may start
         // inside a batch.
-        let is_lost = |batch: &&Placed| batch.next > content.start && !content.has(batch);
+        let is_lost = |batch: &&LoggedBatch| batch.next > content.start && !content.has(batch);
         let Some(first) = self.batches.iter().find(is_lost).map(|batch| batch.base) else { return 0 };
         let fork = first.max(content.start);
         let lost = self.end.0 - fork.max(self.start).0;
@@ -174,8 +174,8 @@ impl ClusterState {
         let kept = self.known(replica).kept_aside.take();
         let content = self.replicas.get(&(replica.node, replica.log)).map(|known| &known.content);
         let Some((content, history)) = content.zip(self.histories.get(&replica.log)) else { return Ok(()) };
-        let is_kept = |batch: &Placed| kept.as_ref().is_some_and(|kept| kept.contains(&(batch.next + -1)));
-        let was_committed = |batch: &Placed| !batch.is_filler && history.lost.contains(&(batch.epoch, batch.base));
+        let is_kept = |batch: &LoggedBatch| kept.as_ref().is_some_and(|kept| kept.contains(&(batch.next + -1)));
+        let was_committed = |batch: &LoggedBatch| !batch.is_filler && history.lost.contains(&(batch.epoch, batch.base));
         let mut removed = content.between(from.max(content.start), content.end);
         let Some(batch) = removed.find(|batch| was_committed(batch) && !is_kept(batch)) else { return Ok(()) };
         let what = format!("n{} {} removes {batch:?}, and has kept {kept:?}", replica.node, replica.log);
@@ -301,7 +301,7 @@ impl ClusterState {
                     let committed = history.into_iter().flat_map(|history| history.batches.range(*from..*upto));
                     let originals = committed.chain(known.content.between(*from, *upto));
                     self.forms.add(replica.log, originals, batches);
-                    self.forms.note_emptied(replica.log, batches, records);
+                    self.forms.record_emptied(replica.log, batches, records);
                 }
                 self.happened.push("log compacted");
             }
@@ -398,7 +398,7 @@ impl ClusterState {
             | Fact::Unconfirmed { .. }
             | Fact::OffsetSent { .. }
             | Fact::GaveUpBatch { .. }
-            | Fact::ToldNoPlace { .. } => {}
+            | Fact::ToldNoOffset { .. } => {}
         }
         Ok(())
     }
@@ -525,7 +525,7 @@ impl ClusterState {
     }
 
     /// Whether two logs have the same batch.
-    pub fn is_same(one: &Placed, other: &Placed) -> bool {
+    pub fn is_same(one: &LoggedBatch, other: &LoggedBatch) -> bool {
         one.base == other.base && one.crc == other.crc && one.epoch == other.epoch
     }
 }
@@ -541,8 +541,8 @@ mod tests {
 
     const REPLICA: Replica = Replica { node: NodeId(1), life: 1, log: LogId { topic: TopicId([1; 16]), partition: 0 } };
 
-    fn batch(base: i64, next: i64, is_filler: bool) -> Placed {
-        Placed {
+    fn batch(base: i64, next: i64, is_filler: bool) -> LoggedBatch {
+        LoggedBatch {
             base: Offset(base),
             next: Offset(next),
             epoch: LeaderEpoch(0),
@@ -568,7 +568,7 @@ mod tests {
         Fact::Stands { replica: REPLICA, status }
     }
 
-    fn opened(start: i64, end: i64, runs: Vec<Placed>, unreadable_from: Option<Offset>) -> Fact {
+    fn opened(start: i64, end: i64, runs: Vec<LoggedBatch>, unreadable_from: Option<Offset>) -> Fact {
         Fact::Opened { replica: REPLICA, start: Offset(start), end: Offset(end), runs, unreadable_from }
     }
 

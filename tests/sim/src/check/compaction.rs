@@ -5,7 +5,7 @@
 
 use super::cluster_state::{ClusterState, CommittedHistory};
 use super::{Rule, Violation, violation};
-use crate::facts::{Fact, Placed, Replica};
+use crate::facts::{Fact, LoggedBatch, Replica};
 use crate::keyed::KeyedRecord;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,7 +17,7 @@ pub struct CompactedForms(BTreeMap<LogId, Forms>);
 #[derive(Default)]
 struct Forms {
     /// All batches that were compacted. A leader epoch gives each offset to one batch.
-    originals: BTreeMap<(LeaderEpoch, Offset), Placed>,
+    originals: BTreeMap<(LeaderEpoch, Offset), LoggedBatch>,
     /// The base offsets and checksums of all batches that were written by compactions.
     written: BTreeSet<(Offset, u32)>,
     /// The keys of the originals of which a compaction has left no record.
@@ -26,7 +26,7 @@ struct Forms {
 
 impl Forms {
     /// Adds the batches for which this one stands; the batch itself if it is no compacted one.
-    fn expand(&self, batch: &Placed, into: &mut Vec<Placed>) {
+    fn expand(&self, batch: &LoggedBatch, into: &mut Vec<LoggedBatch>) {
         // A leader may send the rest of a batch without records, which no compaction has written.
         let is_compacted = batch.is_filler || self.written.contains(&(batch.base, batch.crc));
         let (known, mut at) = (into.len(), batch.base);
@@ -43,7 +43,7 @@ impl Forms {
         }
     }
 
-    fn expand_all(&self, batches: &[Placed]) -> Vec<Placed> {
+    fn expand_all(&self, batches: &[LoggedBatch]) -> Vec<LoggedBatch> {
         let mut all = Vec::with_capacity(batches.len());
         batches.iter().for_each(|batch| self.expand(batch, &mut all));
         all
@@ -73,7 +73,7 @@ impl CompactedForms {
     }
 
     /// Records a compaction. `originals` are the batches of the replica in its range.
-    pub fn add<'a>(&mut self, log: LogId, originals: impl Iterator<Item = &'a Placed>, written: &[Placed]) {
+    pub fn add<'a>(&mut self, log: LogId, originals: impl Iterator<Item = &'a LoggedBatch>, written: &[LoggedBatch]) {
         let forms = self.0.entry(log).or_default();
         forms.originals.extend(originals.map(|batch| ((batch.epoch, batch.base), *batch)));
         forms.written.extend(written.iter().map(|batch| (batch.base, batch.crc)));
@@ -81,7 +81,7 @@ impl CompactedForms {
 
     /// Remembers the batches that a compaction has left without records. `records` are the remaining ones, without
     /// markers.
-    pub(crate) fn note_emptied(&mut self, log: LogId, written: &[Placed], records: &[KeyedRecord]) {
+    pub(crate) fn record_emptied(&mut self, log: LogId, written: &[LoggedBatch], records: &[KeyedRecord]) {
         let forms = self.0.entry(log).or_default();
         for batch in written {
             let first = records.partition_point(|record| record.offset < batch.base);
@@ -95,7 +95,7 @@ impl CompactedForms {
     }
 
     /// Whether a replica may have no record of this committed batch.
-    pub(crate) fn may_be_empty(&self, log: LogId, batch: &Placed) -> bool {
+    pub(crate) fn may_be_empty(&self, log: LogId, batch: &LoggedBatch) -> bool {
         batch.is_filler || self.0.get(&log).is_some_and(|forms| forms.emptied.contains(&(batch.epoch, batch.base)))
     }
 
@@ -112,7 +112,7 @@ pub type SentRecords = BTreeMap<(LogId, u32), Vec<KeyedRecord>>;
 fn committed<'a>(
     sent: &'a SentRecords,
     log: LogId,
-    batches: impl Iterator<Item = &'a Placed>,
+    batches: impl Iterator<Item = &'a LoggedBatch>,
 ) -> impl Iterator<Item = KeyedRecord> {
     batches.flat_map(move |batch| {
         let records = sent.get(&(log, batch.crc)).into_iter().flatten();

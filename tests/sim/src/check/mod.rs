@@ -101,7 +101,7 @@ impl Rules {
         if self.violation.is_some() {
             return;
         }
-        sim.mark(kind(fact).1);
+        sim.mix_in(kind(fact).1);
         sim.trace().observe(sim.elapsed(), fact);
         if self.ignores_logs && !matches!(fact, Fact::Applied { .. } | Fact::Installed { .. } | Fact::Controls { .. }) {
             return;
@@ -161,7 +161,7 @@ fn kind(fact: &Fact) -> (&'static str, u64) {
         }
         Fact::Deleted { .. } => ("deleted", of(8, 0)),
         Fact::Spoiled { node, .. } => ("spoiled", of(20, node.0.unsigned_abs().into())),
-        Fact::ToldNoPlace { sequence, .. } => ("told no place", of(21, sequence.unsigned_abs().into())),
+        Fact::ToldNoOffset { sequence, .. } => ("told no place", of(21, sequence.unsigned_abs().into())),
         Fact::GaveUpBatch { producer, .. } => ("gave up batch", of(43, producer.producer.0.unsigned_abs())),
         Fact::DisksCopied { node } => ("disks copied", of(30, node.0.unsigned_abs().into())),
         Fact::WrongDisk { .. } => ("wrong disk", of(42, 0)),

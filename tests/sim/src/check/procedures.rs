@@ -91,7 +91,7 @@ impl Rule for Moves {
                     return broken("a node leaves only when it is empty");
                 }
                 // A restored topic has the replicas that it had when it was deleted. Drains move them afterwards.
-                if cluster.is_reassigned || before.kept_topic(topic.id).is_some() {
+                if cluster.is_reassigned || before.soft_deleted_topic(topic.id).is_some() {
                     continue;
                 }
                 // The copy of a cancelled move stays until the other replicas are checked.

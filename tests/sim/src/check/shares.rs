@@ -262,7 +262,7 @@ impl Shares {
         content: &BTreeMap<i64, bool>,
         acquired: &[AcquiredRecords],
     ) -> Result<(), Violation> {
-        if let Some(topic) = cluster.image.as_ref().and_then(|image| image.existing_or_kept(log.topic)) {
+        if let Some(topic) = cluster.image.as_ref().and_then(|image| image.existing_or_soft_deleted(log.topic)) {
             let found = self.found.entry(topic.name.to_string()).or_default();
             content.iter().for_each(|(offset, has)| *found.entry((log.partition, *offset)).or_default() |= *has);
         }

@@ -3,7 +3,7 @@
 use super::connection::Client;
 use super::{KnownLeader, PATIENCE, epoch_on};
 use crate::facts::Fact;
-use crate::node::observed::placed;
+use crate::node::observed::logged_batches;
 use crate::rt::SIMULATION;
 use crate::scenario::Fault;
 use crate::simulation::Simulation;
@@ -231,7 +231,7 @@ impl Consumer {
             return false;
         }
         let records: Payload = data.records.into_iter().filter_map(|records| records.in_memory()).collect();
-        let Some(batches) = placed(&records) else { return false };
+        let Some(batches) = logged_batches(&records) else { return false };
         let Some(last) = batches.last() else { return false };
         if from != leader.node {
             self.simulation.rules.borrow_mut().count("read from a follower");
@@ -300,7 +300,7 @@ impl Consumer {
                     });
                 }
                 let records: Payload = data.records.iter().filter_map(|records| records.in_memory()).collect();
-                let last = placed(&records).and_then(|batches| batches.last().map(|batch| batch.next));
+                let last = logged_batches(&records).and_then(|batches| batches.last().map(|batch| batch.next));
                 // There was more than the response could take when the request arrived.
                 let was_full = last.is_some_and(|last| last < readable && last > position && !ends_segment(last));
                 if runs && was_full && sim.elapsed().saturating_sub(began) >= LONG_WAIT / 2 {
@@ -338,7 +338,7 @@ impl Consumer {
                 let what = format!("Fetch: batches with {counts:?} records at {position} of {log}");
                 self.simulation.facts.push(Fact::WrongAnswer { what });
             }
-            if let Some(batches) = placed(&records) {
+            if let Some(batches) = logged_batches(&records) {
                 let fact = Fact::Read { consumer, node: from, epoch, log, from: position, batches };
                 self.simulation.facts.push(fact);
             }

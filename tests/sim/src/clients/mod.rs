@@ -227,7 +227,7 @@ impl Simulation {
                         // their offsets.
                         if let Some(header) = batch.filter(|_| stored == Answer::Somewhere).map(|batch| batch.header) {
                             let (producer, sequence) = (header.producer_id.0, header.base_sequence);
-                            self.facts.push(Fact::ToldNoPlace { log, producer, sequence });
+                            self.facts.push(Fact::ToldNoOffset { log, producer, sequence });
                         }
                     }
                     // If the topic may lose records, stored batches may be gone. A real client reports an error, and

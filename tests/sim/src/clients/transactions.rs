@@ -251,8 +251,8 @@ pub(crate) fn committed_batches(position: Offset, data: PartitionData) -> (Vec<B
 }
 
 fn parse(value: &[u8]) -> Option<Record> {
-    let (transaction, place) = std::str::from_utf8(value).ok()?.split_once(':')?;
-    Some((transaction.parse().ok()?, place.parse().ok()?))
+    let (transaction, index) = std::str::from_utf8(value).ok()?.split_once(':')?;
+    Some((transaction.parse().ok()?, index.parse().ok()?))
 }
 
 impl Writer {
@@ -448,8 +448,8 @@ impl Writer {
         let mut builder =
             Builder::new(Timestamp(1)).idempotent(ProducerId(producer.id), producer.epoch, *sequence).transactional();
         let count = self.simulation.sim.roll(|rng| rng.between(1, 3));
-        for place in self.simulation.ledger.borrow_mut().add_records(number, count) {
-            let value = format!("{number}:{place}");
+        for index in self.simulation.ledger.borrow_mut().add_records(number, count) {
+            let value = format!("{number}:{index}");
             builder.push(&RecordOut { value: Some(value.as_bytes()), ..RecordOut::default() });
         }
         *sequence += i32::try_from(count).unwrap_or(0);

@@ -76,8 +76,8 @@ impl Sites {
         };
         let found = edge.at_leader(partition, 13, &request, take).await?;
         self.count(if found.error_code == 0 { "written here" } else { "write refused here" });
-        let placed = |it: Record| Record { offset: it.offset + found.base_offset, ..it };
-        (found.error_code == 0).then(|| records(batch).map(|record| (partition, placed(record))).collect())
+        let rebased = |it: Record| Record { offset: it.offset + found.base_offset, ..it };
+        (found.error_code == 0).then(|| records(batch).map(|record| (partition, rebased(record))).collect())
     }
 
     /// Repeats each batch until it is acknowledged, also across changes of the state.

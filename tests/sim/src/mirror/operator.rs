@@ -301,7 +301,7 @@ impl Operator<'_> {
         let id = sites.log_id(0).topic;
         let mut is_deleted = false;
         while !is_deleted || sites.state().is_none() {
-            is_deleted |= simulation.image().is_some_and(|image| image.kept_topic(id).is_some());
+            is_deleted |= simulation.image().is_some_and(|image| image.soft_deleted_topic(id).is_some());
             // A cancelled switch or a late request may keep the topic from being deleted.
             if sites.mirrored().is_some_and(|topic| topic.mirror.is_in_procedure()) {
                 return;
@@ -310,7 +310,7 @@ impl Operator<'_> {
                 let now = simulation.sim.now(node.context.process).wall;
                 let named = [TopicRef { name: Some(TOPIC.into()), id: TopicId::NONE }];
                 let delete = move |image: &Image| {
-                    controller::keep_deleted_topics(image, controller::delete_topics(image, &named), now)
+                    controller::soft_delete_topics(image, controller::delete_topics(image, &named), now)
                 };
                 let commands =
                     [(TOPIC.to_owned(), Command::Restore(id, Restore { replaces: true, allows_loss: false }))];

@@ -6,7 +6,7 @@ use super::{address, registered_listener};
 use crate::facts::{ALONE, Fact};
 use async_trait::async_trait;
 use chronik_cluster::quorum::disk::{NoReserve, Stored};
-use chronik_cluster::quorum::growth::{Growth, MetadataPlace};
+use chronik_cluster::quorum::growth::{Growth, MetadataLocation};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Settings;
 use chronik_core::metadata::{ClusterDefaults, Delta, Image};
@@ -31,18 +31,18 @@ pub(super) struct Directory {
 
 impl Directory {
     /// The log of a single broker, if it is the valid metadata. Fails if the broker has grown and has lost its metadata.
-    async fn look(&self) -> Result<(MetadataPlace, Option<SingleLog>), Box<dyn Error>> {
+    async fn look(&self) -> Result<(MetadataLocation, Option<SingleLog>), Box<dyn Error>> {
         let single = SingleLog::read(&*self.records, self.defaults.clone()).await?;
-        match MetadataPlace::of(single.as_ref(), Stored::read(&*self.raft).await?) {
-            MetadataPlace::GrownAndLost => Err("the metadata of the cluster is missing".into()),
-            place @ MetadataPlace::Alone { .. } => Ok((place, single)),
-            place => Ok((place, None)),
+        match MetadataLocation::of(single.as_ref(), Stored::read(&*self.raft).await?) {
+            MetadataLocation::GrownAndLost => Err("the metadata of the cluster is missing".into()),
+            location @ MetadataLocation::Alone { .. } => Ok((location, single)),
+            location => Ok((location, None)),
         }
     }
 
     /// Opens the metadata of a single broker, and registers it.
     pub async fn open_alone(&self, reporter: Reporter) -> Result<MetadataLog, Box<dyn Error>> {
-        if !matches!(self.look().await?.0, MetadataPlace::Alone { .. }) {
+        if !matches!(self.look().await?.0, MetadataLocation::Alone { .. }) {
             return Err("the directory belongs to a node of a cluster".into());
         }
         let options = Options::new(self.node, self.defaults.clone());

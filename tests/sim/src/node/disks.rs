@@ -5,7 +5,7 @@ use super::{NodeSettings, ProcessContext};
 use crate::disk::{Power, SimDisk};
 use crate::own_engine::EngineDirectory;
 use chronik_replicas::engines::disks::{Directory, Setup};
-use chronik_replicas::engines::notes::DISKS;
+use chronik_replicas::engines::state_files::DISKS;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -9,11 +9,11 @@ mod disks;
 pub mod mount_point;
 pub mod network;
 pub mod new_segments;
-pub(crate) mod notes;
 pub mod observed;
 pub mod plugin;
 mod replica_files;
 pub mod sized;
+pub(crate) mod state_files;
 
 pub use disks::Disks;
 
@@ -148,8 +148,8 @@ pub struct NodeSettings {
     /// The scale of the node's budgets, if they are so small that a run reaches them.
     pub tiny_bytes: Option<i64>,
     pub single_fault: Option<Setup>,
-    /// See [`replica_files::OnlyKeptNotes`]. A run with a single fault always keeps all.
-    pub keeps_all_notes: bool,
+    /// See [`replica_files::SelectedStateFiles`]. A run with a single fault always keeps all.
+    pub keeps_all_state_files: bool,
 }
 
 impl NodeSettings {
@@ -388,15 +388,16 @@ impl Node {
             records = Arc::new(SizedEngine { inner: records, sizes, fill_percent });
         }
         let mut engines = Engines::only(ENGINE, records);
-        engines.notes = Some(Arc::new(replica_files::OnlyKeptNotes(notes::DiskNotes(drive.clone()))));
-        engines.removed_files = Some(Arc::new(notes::DiskNotes(drive.clone())));
+        engines.state_files =
+            Some(Arc::new(replica_files::SelectedStateFiles(state_files::DiskStateFiles(drive.clone()))));
+        engines.removed_files = Some(Arc::new(state_files::DiskStateFiles(drive.clone())));
         if let Some(bytes) = settings.tiny_bytes {
             engines.set_whole_checkpoint_bytes_max(bytes as usize / 4);
         }
-        if settings.keeps_all_notes || settings.single_fault.is_some() {
-            let notes = notes::DiskNotes(drive);
-            chronik_replicas::engines::notes::check_formats(&notes)?;
-            engines.notes = Some(Arc::new(notes));
+        if settings.keeps_all_state_files || settings.single_fault.is_some() {
+            let state_files = state_files::DiskStateFiles(drive);
+            chronik_replicas::engines::state_files::check_formats(&state_files)?;
+            engines.state_files = Some(Arc::new(state_files));
         }
         if let Some(setup) = &settings.single_fault {
             setup.configure_engines(context.node, &mut engines);
@@ -490,7 +491,7 @@ impl Node {
         let metadata =
             MetadataLog::of_cluster(runtime.clone(), node, directory_id, handle.commands, opened.images, failures);
         let handles = ClusterHandles {
-            obstacles: opened.controller_client.own_obstacles.clone(),
+            demotion_reasons: opened.controller_client.own_demotion_reasons.clone(),
             controller_client: opened.controller_client,
             status: handle.status,
         };

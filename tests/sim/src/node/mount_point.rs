@@ -276,7 +276,7 @@ impl Directory for SimDirectory {
     }
 
     fn removed_files(&self) -> io::Result<Box<dyn RemovedFiles>> {
-        Ok(Box::new(super::notes::DiskNotes(self.mounted().ok_or(io::ErrorKind::NotFound)?)))
+        Ok(Box::new(super::state_files::DiskStateFiles(self.mounted().ok_or(io::ErrorKind::NotFound)?)))
     }
 
     /// Each mount has another number, as on Linux while files of the former one are open.

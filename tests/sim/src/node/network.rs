@@ -5,7 +5,7 @@ use crate::net::{Outgoing, Reachable};
 use async_trait::async_trait;
 use chronik_cluster::quorum::network::RaftNetwork;
 use chronik_core::ids::{LogId, NodeId};
-use chronik_core::metadata::raft::{Member, Places};
+use chronik_core::metadata::raft::{Member, MemberDirectories};
 use chronik_core::pending::{Done, Started};
 use chronik_core::raft_transport::{Message, Peer, RaftTransport};
 use chronik_core::replication::{self, ReplicationChannel};
@@ -25,7 +25,7 @@ pub struct SimNetwork {
     reachable: Arc<Reachable>,
     runtime: Runtime,
     own: Member,
-    places: Mutex<Places>,
+    member_directories: Mutex<MemberDirectories>,
     replaced: Mutex<Option<Replaced>>,
     is_removed: AtomicBool,
     cluster_id: Mutex<String>,
@@ -38,7 +38,7 @@ impl SimNetwork {
             reachable,
             runtime,
             own,
-            places: Mutex::default(),
+            member_directories: Mutex::default(),
             replaced: Mutex::default(),
             is_removed: AtomicBool::new(false),
             cluster_id: Mutex::default(),
@@ -50,16 +50,16 @@ impl SimNetwork {
     }
 
     /// The data directories that this node knows.
-    pub fn places(&self) -> Places {
-        lock(&self.places).clone()
+    pub fn member_directories(&self) -> MemberDirectories {
+        lock(&self.member_directories).clone()
     }
 
     /// Receives what another node knows about this node's data directory.
-    pub fn inform(&self, from: NodeId, known: &Places) -> bool {
+    pub fn inform(&self, from: NodeId, known: &MemberDirectories) -> bool {
         let (node, directory) = (self.own.node(), self.own.directory_id());
-        let (places, told) = (self.places(), known.told(node));
-        self.is_removed.fetch_or(places.is_removed(&told), Ordering::Relaxed);
-        let replaced = places.replaced_by(node, directory, &told);
+        let (member_directories, told) = (self.member_directories(), known.told(node));
+        self.is_removed.fetch_or(member_directories.is_removed(&told), Ordering::Relaxed);
+        let replaced = member_directories.replaced_by(node, directory, &told);
         if let Some(directory_id) = replaced {
             lock(&self.replaced).get_or_insert(Replaced { directory_id, reported_by: from });
         }
@@ -97,8 +97,8 @@ impl RaftNetwork for SimNetwork {
         self.reachable.at(&at.address)
     }
 
-    fn set_places(&self, places: Places) {
-        *lock(&self.places) = places;
+    fn set_member_directories(&self, member_directories: MemberDirectories) {
+        *lock(&self.member_directories) = member_directories;
     }
 
     fn cluster_id(&self) -> String {

@@ -1,7 +1,7 @@
 //! Reports to the rules what a compaction writes, and what a follower receives as a file.
 
-use super::observed::{Reporter, placed};
-use crate::facts::{Fact, Placed, Replica};
+use super::observed::{Reporter, logged_batches};
+use crate::facts::{Fact, LoggedBatch, Replica};
 use crate::keyed::{KeyedRecord, keyed_records};
 use chronik_core::ids::Offset;
 use chronik_core::payload::Payload;
@@ -13,7 +13,7 @@ pub struct ObservedReplacement {
     replica: Replica,
     reporter: Reporter,
     range: Range<Offset>,
-    batches: Vec<Placed>,
+    batches: Vec<LoggedBatch>,
     records: Vec<KeyedRecord>,
 }
 
@@ -25,7 +25,7 @@ impl ObservedReplacement {
 
 impl Replacement for ObservedReplacement {
     fn append(&mut self, run: Run) -> Result<(), WalError> {
-        self.batches.extend(placed(&run.bytes).unwrap_or_default());
+        self.batches.extend(logged_batches(&run.bytes).unwrap_or_default());
         self.records.extend(keyed_records(&run.bytes).unwrap_or_default());
         self.inner.append(run)
     }
@@ -46,13 +46,13 @@ pub struct ObservedFile {
     pub inner: Box<dyn IncomingFile>,
     pub replica: Replica,
     pub reporter: Reporter,
-    pub batches: Vec<Placed>,
+    pub batches: Vec<LoggedBatch>,
 }
 
 impl IncomingFile for ObservedFile {
     fn write(&mut self, bytes: &[u8], each_run: &mut dyn FnMut(&[u8])) -> Result<(), WalError> {
         self.inner.write(bytes, &mut |run| {
-            self.batches.extend(placed(&Payload::copied(run)).unwrap_or_default());
+            self.batches.extend(logged_batches(&Payload::copied(run)).unwrap_or_default());
             each_run(run);
         })
     }

@@ -1,7 +1,7 @@
 //! Reports what happens in a node to the rules: operations on logs, roles of replicas, and the metadata.
 
 use super::new_segments::{ObservedFile, ObservedReplacement};
-use crate::facts::{Fact, FactQueue, Placed, Replica};
+use crate::facts::{Fact, FactQueue, LoggedBatch, Replica};
 use crate::keyed::hash;
 use crate::rng::Rng;
 use crate::rt::Lanes;
@@ -11,7 +11,7 @@ use chronik_core::batch;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::raft::Mark;
+use chronik_core::metadata::raft::EntryId;
 use chronik_core::partition::checkpoint::{Checkpoint, META_KEY};
 use chronik_core::partition::flush::Flush;
 use chronik_core::payload::Payload;
@@ -58,10 +58,10 @@ impl Reporter {
 }
 
 /// The batches of a run; `None` if its content is invalid.
-pub fn placed(bytes: &Payload) -> Option<Vec<Placed>> {
+pub fn logged_batches(bytes: &Payload) -> Option<Vec<LoggedBatch>> {
     let one = |batch: batch::Batch| {
         let header = batch.header;
-        Placed {
+        LoggedBatch {
             base: header.base_offset,
             next: header.next_offset(),
             epoch: header.leader_epoch,
@@ -77,14 +77,15 @@ pub fn placed(bytes: &Payload) -> Option<Vec<Placed>> {
 }
 
 /// Reads a whole log. If a part cannot be read now, also returns the offset where it begins.
-async fn read_all(log: &dyn Wal) -> (Vec<Placed>, Option<Offset>) {
+async fn read_all(log: &dyn Wal) -> (Vec<LoggedBatch>, Option<Offset>) {
     let state = log.state();
     let mut all = Vec::new();
     let mut from = state.start;
     while from < state.end {
         let range = ReadRange { from, upto: state.end, max_bytes: 1 << 20, min_one: true };
         let chunk = Pending::start(|done| log.read(range, done)).await.ok();
-        let Some((chunk, batches)) = chunk.and_then(|chunk| placed(&chunk.bytes).map(|batches| (chunk, batches)))
+        let Some((chunk, batches)) =
+            chunk.and_then(|chunk| logged_batches(&chunk.bytes).map(|batches| (chunk, batches)))
         else {
             return (all, Some(from));
         };
@@ -154,7 +155,7 @@ pub struct ObservedLog {
     replica: Replica,
     reporter: Reporter,
     /// The content at the opening, until it was reported.
-    content: Mutex<Option<(Vec<Placed>, Option<Offset>)>>,
+    content: Mutex<Option<(Vec<LoggedBatch>, Option<Offset>)>>,
     syncs: AtomicU64,
     /// The step in which `syncs` are counted.
     turn: AtomicU64,
@@ -206,7 +207,7 @@ impl Wal for ObservedLog {
         run: Run,
         done: Done<Result<Appended, WalError>>,
     ) -> Result<Started<Result<Appended, WalError>>, Box<Rejected>> {
-        let batches = placed(&run.bytes).unwrap_or_default();
+        let batches = logged_batches(&run.bytes).unwrap_or_default();
         let started = self.inner.append(run, done)?;
         let replica = self.replica;
         batches.into_iter().for_each(|run| self.reporter.report(Fact::Appended { replica, run }));
@@ -367,13 +368,13 @@ impl Observer for NodeObserver {
         Box::new(ObservedReplica { replica, reporter, log: open, last: Mutex::default(), flush: Mutex::default() })
     }
 
-    fn metadata_applied(&self, at: Mark, content: &Bytes, image: &Image) {
+    fn metadata_applied(&self, at: EntryId, content: &Bytes, image: &Image) {
         let content = if content.is_empty() { 0 } else { hash(content) };
         let (node, image) = (self.reporter.node, Arc::new(image.clone()));
         self.reporter.report(Fact::Applied { node, index: at.index, term: at.term, content, image });
     }
 
-    fn snapshot_installed(&self, at: Mark, image: &Image) {
+    fn snapshot_installed(&self, at: EntryId, image: &Image) {
         let (node, image) = (self.reporter.node, Arc::new(image.clone()));
         self.reporter.report(Fact::Installed { node, index: at.index, image });
     }

@@ -1,30 +1,30 @@
 //! The stored watermarks, the list of disks and the removed records of a node, on its disk for records.
 
-use super::notes::DiskNotes;
+use super::state_files::DiskStateFiles;
 use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
-use chronik_replicas::engines::notes::{DISK_COUNTERS, DISKS, Notes, WATERMARKS};
 use chronik_replicas::engines::removed_files::RemovedFiles;
+use chronik_replicas::engines::state_files::{DISK_COUNTERS, DISKS, StateFiles, WATERMARKS};
 use chronik_storage_segment::disk::{self, Durable};
 use std::io;
 use std::path::Path;
 
-const KEPT_NOTES: [&str; 3] = [WATERMARKS, DISKS, DISK_COUNTERS];
+const SELECTED_STATE_FILES: [&str; 3] = [WATERMARKS, DISKS, DISK_COUNTERS];
 
 /// Drops the other state files. Their guards keep replicas offline until an operator acts, and the random runs have no
 /// such operator.
-pub struct OnlyKeptNotes(pub DiskNotes);
+pub struct SelectedStateFiles(pub DiskStateFiles);
 
-impl Notes for OnlyKeptNotes {
+impl StateFiles for SelectedStateFiles {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        if KEPT_NOTES.contains(&name) { self.0.read(name) } else { Err(io::ErrorKind::NotFound.into()) }
+        if SELECTED_STATE_FILES.contains(&name) { self.0.read(name) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        if KEPT_NOTES.contains(&name) { Notes::write(&self.0, name, content) } else { Ok(()) }
+        if SELECTED_STATE_FILES.contains(&name) { StateFiles::write(&self.0, name, content) } else { Ok(()) }
     }
 }
 
-impl RemovedFiles for DiskNotes {
+impl RemovedFiles for DiskStateFiles {
     fn list(&self) -> io::Result<Vec<(String, u64)>> {
         let entries = match self.0.entries(Path::new(DIRECTORY)) {
             Err(why) if why.kind() == io::ErrorKind::NotFound => Vec::new(),

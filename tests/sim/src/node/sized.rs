@@ -81,8 +81,8 @@ impl WalEngine for SizedEngine {
         self.inner.set_aside(id).await
     }
 
-    fn remains(&self) -> Option<&dyn chronik_core::wal::remains::RemainsStore> {
-        self.inner.remains()
+    fn quarantine(&self) -> Option<&dyn chronik_core::wal::quarantine::QuarantineStore> {
+        self.inner.quarantine()
     }
 
     fn abandon(&self) {

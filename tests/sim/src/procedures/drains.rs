@@ -35,7 +35,7 @@ impl Simulation {
             if self.is_ending() {
                 return;
             }
-            self.note("node added", spare);
+            self.record("node added", spare);
             self.bring_in(spare);
             self.wait_until(|image| image.broker(spare).is_some()).await;
             while !self.is_ending() && !self.drain_any(&wanted).await {}
@@ -51,13 +51,13 @@ impl Simulation {
             return false;
         };
         if controller.is_some() {
-            self.note("controller drained", node);
+            self.record("controller drained", node);
         }
         match self.sim.roll(|rng| rng.below(3)) {
             0 => {
                 wanted.borrow_mut().insert(node, false);
                 self.wait_up_to(Duration::from_secs(2)).await;
-                self.note("drain taken back", node);
+                self.record("drain taken back", node);
                 wanted.borrow_mut().remove(&node);
                 self.wait_until(|image| !image.is_drained(node)).await;
                 // An empty node that was fenced has left already.
@@ -71,14 +71,14 @@ impl Simulation {
                     wanted.borrow_mut().insert(node, true);
                     self.wait_up_to(LOOK_EVERY * 2).await;
                 }
-                self.note("dead node drained", node);
+                self.record("dead node drained", node);
                 self.take_out(node, self.may_cut_power());
             }
-            _ => self.note("running node drained", node),
+            _ => self.record("running node drained", node),
         }
         wanted.borrow_mut().insert(node, true);
         self.wait_until(|image| image.broker(node).is_none() && !self.present().contains(&node)).await;
-        self.note("drained node has left", node);
+        self.record("drained node has left", node);
         true
     }
 
@@ -142,13 +142,13 @@ impl Simulation {
                 && !voters.is_empty()
                 && !voters.contains(&node)
             {
-                self.note("empty node stopped", node);
+                self.record("empty node stopped", node);
                 self.take_out(node, false);
             }
         } else if self.present().into_iter().all(|other| image.is_active(other))
             && (self.may_depend_on(image, node) || self.has_last_log(image, node) || is_retained(image, node))
         {
-            self.note("dead node started for records that only it has", node);
+            self.record("dead node started for records that only it has", node);
             self.bring_in(node);
         }
     }

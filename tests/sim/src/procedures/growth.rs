@@ -37,7 +37,7 @@ impl Simulation {
                 if has_grown {
                     self.wait_up_to(Duration::from_secs(1)).await;
                 }
-                self.note("started alone again", FIRST);
+                self.record("started alone again", FIRST);
                 self.restart_first(Vec::new(), None);
                 self.wait_up_to(Duration::from_secs(1)).await;
             } else if has_grown {
@@ -49,7 +49,7 @@ impl Simulation {
             if self.sim.roll(|rng| rng.once_in(2)) {
                 self.with_slot(node, |slot| slot.voters = vec![FIRST]);
             }
-            self.note("node added", node);
+            self.record("node added", node);
             self.bring_in(node);
         }
         self.wait_until(|image| image.brokers().len() >= REPLICAS_WANTED).await;
@@ -70,7 +70,7 @@ impl Simulation {
     async fn start_as_cluster(&self) -> bool {
         let cuts = self.may_cut_power() && !self.sim.roll(|rng| rng.once_in(5));
         let power = cuts.then(|| Power::for_calls(self.sim.roll(|rng| rng.below(CALLS_MAX))));
-        self.note("started as a cluster of one", FIRST);
+        self.record("started as a cluster of one", FIRST);
         self.restart_first(vec![FIRST], power.clone());
         loop {
             self.sim.sleep(SIMULATION, POWER_LOOK_EVERY).await;

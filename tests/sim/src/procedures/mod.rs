@@ -112,7 +112,7 @@ impl Simulation {
         if procedures.moves_replicas() || is_recovered {
             let (voters, present) = (self.voters(), self.present());
             if !image.brokers().keys().eq(&present) || !image.drained().is_empty() {
-                let (registered, why) = (image.brokers().keys(), controller::hindrances(image, &voters));
+                let (registered, why) = (image.brokers().keys(), controller::blockers(image, &voters));
                 return Some(format!(
                     "{present:?} run, {registered:?} are registered, {:?} drained; {why:?}",
                     image.drained()
@@ -146,7 +146,7 @@ impl Simulation {
         }
     }
 
-    fn note(&self, what: &'static str, node: NodeId) {
+    fn record(&self, what: &'static str, node: NodeId) {
         self.sim.log(|| format!("{what}: n{node}"));
         self.rules.borrow_mut().count(what);
     }

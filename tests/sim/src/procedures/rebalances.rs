@@ -39,7 +39,7 @@ impl Simulation {
         // Drains add their own nodes.
         for spare in self.ids().into_iter().filter(|node| !voters.contains(node) && !self.scenario.procedures.drains) {
             self.wait_up_to(Duration::from_secs(3)).await;
-            self.note("node added", spare);
+            self.record("node added", spare);
             self.bring_in(spare);
         }
         // The small disk is at the limit if it has all partitions, which drains and growth may need.

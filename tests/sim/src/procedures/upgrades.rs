@@ -61,7 +61,7 @@ impl Simulation {
     }
 
     fn install(&self, node: NodeId, is_earlier: bool) {
-        self.note(if is_earlier { "earlier release installed" } else { "node upgraded" }, node);
+        self.record(if is_earlier { "earlier release installed" } else { "node upgraded" }, node);
         self.with_slot(node, |slot| slot.has_earlier_release = is_earlier);
         self.end(node, false, false, false);
         if !self.is_held(node) {
@@ -81,7 +81,7 @@ impl Simulation {
         let feature_updates = unfinalized(image).take(count).map(update).collect();
         let request = UpdateFeaturesRequest { feature_updates, ..Default::default() };
         if let Some(response) = client.call(node, UPDATE_FEATURES, &request, PATIENCE).await {
-            self.note(if response.error_code == 0 { "features finalized" } else { "finalization refused" }, node);
+            self.record(if response.error_code == 0 { "features finalized" } else { "finalization refused" }, node);
         }
     }
 }

@@ -6,7 +6,7 @@ use crate::keyed::hash;
 use chronik_core::batch::{Batch, batches};
 use chronik_core::metadata::controller::{AlterOp, AlterResource, Reassignment, ResourceAlteration, SuperUsers};
 use chronik_core::metadata::features::RELEASE_0_5;
-use chronik_core::wal::remains::Name;
+use chronik_core::wal::quarantine::Name;
 use chronik_proto_kafka::Request;
 use chronik_proto_kafka::api::add_partitions_to_txn::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
 use chronik_proto_kafka::api::end_txn::EndTxnRequest;
@@ -29,7 +29,7 @@ impl Cluster {
         self.simulation.node(node)?.broker()?.partitions.get(LOG.topic, 0)
     }
 
-    fn has_remains(&self, node: NodeId) -> bool {
+    fn has_quarantined_log(&self, node: NodeId) -> bool {
         self.disk(node).entries(Path::new(&Name { log: LOG, number: 0 }.to_string())).is_ok()
     }
 
@@ -177,9 +177,9 @@ fn a_replica_that_was_away_for_longer_than_tombstones_stay_is_filled_again_and_k
         assert_eq!(cluster.tombstones(leader).await, 1, "only the producer's last marker stays for an absent node");
         cluster.simulation.start(away);
         assert_eq!(cluster.keys_after_catching_up(away, leader).await, ["committed", "other"]);
-        assert!(cluster.has_remains(away));
+        assert!(cluster.has_quarantined_log(away));
         cluster.seconds(15).await;
-        assert!(!cluster.has_remains(away));
+        assert!(!cluster.has_quarantined_log(away));
         assert_eq!(cluster.simulation.compare_replicas(LOG).await, Ok(()));
     });
 }
@@ -216,7 +216,7 @@ fn tombstones_stay_for_an_absent_replica_until_the_upgrade_is_finalized() {
         assert_eq!(cluster.keys_after_catching_up(away, leader).await, ["committed", "other"]);
         cluster.compact().await;
         assert_eq!(cluster.tombstones(leader).await, 1);
-        assert!(!cluster.has_remains(away));
+        assert!(!cluster.has_quarantined_log(away));
     });
 }
 
@@ -238,7 +238,7 @@ fn a_slowly_filled_replica_gets_the_tombstone_of_a_key_that_it_has_copied() {
         assert!(cluster.until(new, |_| true).await.log_end < Offset(41), "it is still being filled");
         assert_eq!((cluster.tombstones(leader).await, cluster.tombstones(follower).await), (1, 0));
         assert_eq!(cluster.keys_after_catching_up(new, leader).await, ["other"]);
-        assert!(!cluster.has_remains(new), "it was filled once");
+        assert!(!cluster.has_quarantined_log(new), "it was filled once");
     });
 }
 

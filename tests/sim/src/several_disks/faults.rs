@@ -2,7 +2,7 @@
 
 use crate::disk::SimDisk;
 use crate::node::mount_point::path_of;
-use crate::node::notes::DiskNotes;
+use crate::node::state_files::DiskStateFiles;
 use crate::rng::Rng;
 use crate::simulation::Simulation;
 use chronik_core::disks::DiskState;
@@ -56,7 +56,7 @@ impl DiskFault {
 pub(crate) fn is_outdated(copy: &SimDisk, data_dir: &SimDisk) -> bool {
     let identity = copy.file(Path::new(IDENTITY_FILE)).and_then(decode_identity);
     // The copy of the data directory has no faults, and only what is durable.
-    let recorded = recorded_counters(&DiskNotes(Arc::new(data_dir.if_power_cut(None)))).unwrap_or_default();
+    let recorded = recorded_counters(&DiskStateFiles(Arc::new(data_dir.if_power_cut(None)))).unwrap_or_default();
     identity.is_some_and(|it| recorded.get(&it.id).is_some_and(|counter| *counter > it.counter))
 }
 
@@ -79,7 +79,7 @@ impl Simulation {
         (0..points.len()).filter(is_online).collect()
     }
 
-    fn note_fault(&self, fault: DiskFault, node: NodeId, index: usize) {
+    fn record_fault(&self, fault: DiskFault, node: NodeId, index: usize) {
         self.count_fault(fault.name());
         self.rules.borrow_mut().cluster.had_disk_fault.insert(node);
         self.sim.log(|| format!("-- {}: {} of n{node}", fault.name(), path_of(index)));
@@ -130,7 +130,7 @@ impl Simulation {
                 _ => point.put_back(),
             }
         };
-        self.note_fault(fault, node, index);
+        self.record_fault(fault, node, index);
         set(true);
         if self.wait_during_faults(span, |_| false).await {
             set(false);
@@ -165,7 +165,7 @@ impl Simulation {
     }
 
     async fn swap_disks(&self, node: NodeId, indexes: [usize; 2], is_stopped: bool) {
-        self.note_fault(Swapped, node, indexes[0]);
+        self.record_fault(Swapped, node, indexes[0]);
         if is_stopped {
             self.end(node, false, false, false);
         }
@@ -180,7 +180,7 @@ impl Simulation {
     }
 
     async fn mount_wrong_for(&self, fault: DiskFault, (node, index): (NodeId, usize), wrong: SimDisk, span: Duration) {
-        self.note_fault(fault, node, index);
+        self.record_fault(fault, node, index);
         self.pull_disk(node, index);
         if self.await_offline(node, &[index]).await {
             self.mount_point(node, index).mount_wrong(wrong);
@@ -207,7 +207,7 @@ impl Simulation {
             _ => Some(SimDisk::default()),
         };
         let Some(successor) = successor.filter(|_| self.is_survived_without(node)) else { return };
-        self.note_fault(fault, node, index);
+        self.record_fault(fault, node, index);
         self.destroy_disk(node, index, successor);
         if !self.await_offline(node, &[index]).await {
             return;

@@ -43,7 +43,7 @@ impl Simulation {
         result.await.ok()
     }
 
-    pub(super) fn note_order(&self, what: &'static str, node: NodeId, path: &str) {
+    pub(super) fn record_order(&self, what: &'static str, node: NodeId, path: &str) {
         self.sim.log(|| format!("{what}: {path} of n{node}"));
         self.rules.borrow_mut().count(what);
     }
@@ -84,7 +84,7 @@ impl Simulation {
             .order(node, async move |disks| disks.move_to(log, &path).is_ok() && disks.record().await.is_ok())
             .await;
         if is_accepted == Some(true) {
-            self.note_order("move between disks ordered", node, to);
+            self.record_order("move between disks ordered", node, to);
         }
         is_accepted == Some(true)
     }
@@ -109,7 +109,7 @@ impl Simulation {
 
     /// Adds a disk to the node's configuration or removes it, and restarts the node.
     pub(super) fn set_configured(&self, node: NodeId, index: usize, is_configured: bool) {
-        self.note_order(if is_configured { "disk added" } else { "drained disk removed" }, node, &path_of(index));
+        self.record_order(if is_configured { "disk added" } else { "drained disk removed" }, node, &path_of(index));
         self.end(node, false, false, false);
         self.mount_point(node, index).change(|content| content.is_configured = is_configured);
         self.start(node);
@@ -125,7 +125,7 @@ impl Simulation {
         if !self.set_draining(node, path, true).await {
             return;
         }
-        self.note_order("disk drain begun", node, path);
+        self.record_order("disk drain begun", node, path);
         let is_drained = || {
             let is_empty = |disk: &DiskReport| disk.state == DiskState::Online && disk.left_to_drain == 0;
             self.disk_reports(node).iter().any(|disk| disk.path == path && disk.is_draining && is_empty(disk))
@@ -134,7 +134,7 @@ impl Simulation {
             return;
         }
         if is_drained() {
-            self.note_order("disk drained", node, path);
+            self.record_order("disk drained", node, path);
             let index = (0..self.mount_points(node).len()).find(|index| path_of(*index) == path);
             if let Some(index) = index.filter(|_| rng.once_in(3)) {
                 return self.set_configured(node, index, false);
@@ -153,7 +153,7 @@ impl Simulation {
         match outcome {
             Some(Ok(())) => {
                 self.mount_point(node, index).change(|content| content.is_lost = false);
-                self.note_order("lost disk replaced", node, &path_of(index));
+                self.record_order("lost disk replaced", node, &path_of(index));
             }
             Some(Err(why)) => self.sim.log(|| format!("{} of n{node} is not replaced: {why}", path_of(index))),
             None => {}
@@ -162,7 +162,7 @@ impl Simulation {
 
     pub(super) async fn forget_disk(&self, node: NodeId, index: usize) {
         if self.order(node, async move |disks| disks.forget(&path_of(index), false).await).await == Some(Ok(())) {
-            self.note_order("lost disk forgotten", node, &path_of(index));
+            self.record_order("lost disk forgotten", node, &path_of(index));
         }
     }
 
@@ -184,7 +184,7 @@ impl Simulation {
                 let disks = broker.disks.clone();
                 let path = disk.path.clone();
                 if let Some((_, point)) = lost.next().filter(|_| is_offline) {
-                    self.note_order("lost disk replaced after the faults", id, &path);
+                    self.record_order("lost disk replaced after the faults", id, &path);
                     point.change(|content| content.is_protected = false);
                     self.sim.spawn(node.context.process, async move { drop(disks.replace(&path, false).await) });
                 } else if disk.is_draining && disk.is_listed && (disk.left_to_drain == 0 || !self.can_drain(&reports)) {

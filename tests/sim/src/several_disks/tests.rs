@@ -22,7 +22,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-mod remains;
+mod quarantine;
 
 const THREE_DISKS: Layout = Layout { further: 2, lists_data_dir: true, adds_last: false };
 /// The node whose disks have faults.
@@ -329,7 +329,7 @@ fn a_replica_is_refilled_beside_its_older_copy_if_no_other_disk_takes_it() {
 }
 
 #[test]
-fn a_covered_spare_is_deleted_on_a_full_disk_also_before_its_replica_is_in_sync() {
+fn a_redundant_stale_copy_is_deleted_on_a_full_disk_also_before_its_replica_is_in_sync() {
     run(async |script| {
         let log = script.create_on(0, "refilled", &[OTHERS[0], OTHERS[1], NODE]).await;
         let only = script.create_on(0, "only", &[NODE]).await;

@@ -7,13 +7,13 @@ use std::fmt;
 
 /// A position in the content of a file. For a failed write, it is the position in the bytes of that write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum FilePosition {
     Beginning,
     Middle,
     End,
 }
 
-impl Place {
+impl FilePosition {
     pub fn among(self, bytes: usize) -> usize {
         match self {
             Self::Beginning => 0,
@@ -44,7 +44,7 @@ impl FileFault {
         matches!(self, FailedWrite | FailedSync)
     }
 
-    fn has_places(self) -> bool {
+    fn has_positions(self) -> bool {
         !matches!(self, Missing | FailedSync | Failing | Hanging | Old)
     }
 }
@@ -75,14 +75,14 @@ pub enum Moment {
 
 const FAULTS: [FileFault; 10] =
     [WrongBit, ZeroedBlock, Short, Missing, FailedRead, FailedWrite, FailedSync, Failing, Hanging, Old];
-const PLACES: [Place; 3] = [Place::Beginning, Place::Middle, Place::End];
+const POSITIONS: [FilePosition; 3] = [FilePosition::Beginning, FilePosition::Middle, FilePosition::End];
 const ORDERS: [[usize; 3]; 6] = [[1, 2, 3], [1, 3, 2], [2, 1, 3], [2, 3, 1], [3, 1, 2], [3, 2, 1]];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Case {
     pub file: &'static FileKind,
     pub fault: FileFault,
-    pub place: Place,
+    pub position: FilePosition,
     pub role: Role,
     pub moment: Moment,
 }
@@ -96,7 +96,7 @@ impl Case {
     /// Whether such a fault can occur in a run.
     fn exists(&self) -> bool {
         let FileKind { written, needs, .. } = *self.file;
-        if !self.fault.has_places() && self.place != Place::Beginning {
+        if !self.fault.has_positions() && self.position != FilePosition::Beginning {
             return false;
         }
         match self.fault {
@@ -109,7 +109,7 @@ impl Case {
             FailedSync => written == Written::WithSync,
             // A start reads only the beginning of an empty journal.
             FailedRead if self.file.suffix == JOURNALS[0] && self.moment == Moment::Stop => {
-                self.place == Place::Beginning
+                self.position == FilePosition::Beginning
             }
             // A complete replacement is a sealed segment, and a start deletes any other.
             _ => needs != Needs::Compaction,
@@ -137,14 +137,14 @@ impl fmt::Display for Case {
             Hanging => "hanging",
             Old => "old",
         };
-        let place = match self.place {
-            _ if !self.fault.has_places() => "whole",
-            Place::Beginning => "beginning",
-            Place::Middle => "middle",
-            Place::End => "end",
+        let position = match self.position {
+            _ if !self.fault.has_positions() => "whole",
+            FilePosition::Beginning => "beginning",
+            FilePosition::Middle => "middle",
+            FilePosition::End => "end",
         };
         let role = if self.role == Role::Leader { "leader" } else { "follower" };
-        write!(f, "{}/{fault}/{place}/{role}/", self.file.name)?;
+        write!(f, "{}/{fault}/{position}/{role}/", self.file.name)?;
         match self.moment {
             Moment::Running => f.write_str("running"),
             Moment::Stop => f.write_str("stop"),
@@ -163,9 +163,9 @@ fn all() -> Vec<Case> {
     let mut cases = Vec::new();
     for file in KINDS {
         for fault in FAULTS {
-            for place in PLACES {
+            for position in POSITIONS {
                 for role in [Role::Leader, Role::Follower] {
-                    cases.extend(moments.iter().map(|&moment| Case { file, fault, place, role, moment }));
+                    cases.extend(moments.iter().map(|&moment| Case { file, fault, position, role, moment }));
                 }
             }
         }

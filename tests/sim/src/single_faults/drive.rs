@@ -69,7 +69,7 @@ impl Drive {
         }
     }
 
-    fn note_file(&self, path: &Path) {
+    fn record_file_kind(&self, path: &Path) {
         if !is_listed(path) {
             lock(&self.drives).unlisted.insert(path.to_owned());
         }
@@ -86,7 +86,7 @@ impl Disk for Drive {
     }
 
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
-        self.note_file(path);
+        self.record_file_kind(path);
         Ok(self.file(path, self.disk.create(path)?))
     }
 
@@ -105,7 +105,7 @@ impl Disk for Drive {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         self.disk.rename(from, to)?;
         if self.disk.file(to).is_some() {
-            self.note_file(to);
+            self.record_file_kind(to);
         }
         self.replaced(from, 0..u64::MAX);
         self.replaced(to, 0..u64::MAX);
@@ -157,7 +157,7 @@ impl DiskFile for DriveFile {
             let bytes = Vec::from_iter(parts.iter().map(|part| &**part)).concat();
             write_all(
                 &**self.buffered.as_ref().unwrap_or(&self.inner),
-                &bytes[..case.place.among(bytes.len())],
+                &bytes[..case.position.among(bytes.len())],
                 position,
             )?;
             return Err(device_error());

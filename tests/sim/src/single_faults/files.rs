@@ -2,7 +2,7 @@
 
 use chronik_core::metadata::raft::store::{ENTRIES_LOG, SNAPSHOTS_LOG};
 use chronik_replicas::engines::disks::IDENTITY_FILE;
-use chronik_replicas::engines::notes;
+use chronik_replicas::engines::state_files;
 use std::path::Path;
 
 /// The kind of a directory.
@@ -165,16 +165,16 @@ pub const KINDS: &[FileKind] = &[
     kind("snapshot-segment", RaftSnapshots, ".log", WithSync).needs(Needs::NewTopic),
     kind("snapshot-index", RaftSnapshots, ".index", WithoutSync).needs(Needs::Stop),
     kind("snapshot-control", RaftSnapshots, "control", WithSync).needs(Needs::NewTopic),
-    kind("created-logs", Root, notes::CREATED_LOGS, WithSync).needs(Needs::NewTopic),
-    kind("marked-logs", Root, notes::MARKED_LOGS, WithSync).needs(Needs::NewTopic),
-    kind("watermarks", Root, notes::WATERMARKS, WithSync),
-    kind("scrub", Root, notes::SCRUB, WithSync).needs(Needs::BackgroundCheck),
-    kind("clock", Root, notes::CLOCK, Never).needs(Needs::Content(r#"{"format":1,"content":1000}"#)),
-    kind("lost-ends", Root, notes::LOST_ENDS, Never).needs(Needs::Content(r#"{"format":1,"content":[]}"#)),
-    kind("aborted-transactions", Root, notes::ABORTED_TRANSACTIONS, Never)
+    kind("created-logs", Root, state_files::CREATED_LOGS, WithSync).needs(Needs::NewTopic),
+    kind("marked-logs", Root, state_files::IDENTIFIED_LOGS, WithSync).needs(Needs::NewTopic),
+    kind("watermarks", Root, state_files::WATERMARKS, WithSync),
+    kind("scrub", Root, state_files::SCRUB, WithSync).needs(Needs::BackgroundCheck),
+    kind("clock", Root, state_files::CLOCK, Never).needs(Needs::Content(r#"{"format":1,"content":1000}"#)),
+    kind("lost-ends", Root, state_files::LOST_ENDS, Never).needs(Needs::Content(r#"{"format":1,"content":[]}"#)),
+    kind("aborted-transactions", Root, state_files::ABORTED_TRANSACTIONS, Never)
         .needs(Needs::Content(r#"{"format":1,"content":[]}"#)),
-    kind("disks", Root, notes::DISKS, WithSync).on(OnDisk::DataDirectory).needs(Needs::NewTopic),
-    kind("disk-counters", Root, notes::DISK_COUNTERS, WithSync).on(OnDisk::DataDirectory),
+    kind("disks", Root, state_files::DISKS, WithSync).on(OnDisk::DataDirectory).needs(Needs::NewTopic),
+    kind("disk-counters", Root, state_files::DISK_COUNTERS, WithSync).on(OnDisk::DataDirectory),
     kind("disk-identity", Root, IDENTITY_FILE, WithSync).on(OnDisk::Further),
     kind("disk-last-segment", Replica, ".log", WithSync).on(OnDisk::Further),
     kind("disk-sealed-segment", Replica, ".log", Never).on(OnDisk::Further).which(Which::BeforeLast),
@@ -188,18 +188,18 @@ const WITHOUT_FAULTS: &[(&str, &str)] = &[
     (".cut", "a copy for the operator, which no node reads"),
     (".kept", "removed records for the operator, which no node reads"),
     (".lost", "is empty"),
-    (notes::UNFINALIZED, "only the executable uses it"),
-    (notes::PAGE_KEY, "only the executable uses it"),
-    (notes::FOR_TESTS, "only the executable uses it"),
-    (notes::EXPIRY, "only a cluster with one voter has it"),
-    (notes::OWNER, "belongs to a plug-in"),
+    (state_files::UNFINALIZED, "only the executable uses it"),
+    (state_files::PAGE_KEY, "only the executable uses it"),
+    (state_files::FOR_TESTS, "only the executable uses it"),
+    (state_files::EXPIRY, "only a cluster with one voter has it"),
+    (state_files::OWNER, "belongs to a plug-in"),
     ("probe", "tests a disk after a fault, and is deleted at once"),
 ];
 
 pub fn is_listed(path: &Path) -> bool {
     // Quarantined logs are the result of a fault, and are never served.
-    let is_in_remains = path.parent().and_then(Path::extension).is_some_and(|suffix| suffix == "damaged");
-    is_in_remains
+    let is_in_quarantine = path.parent().and_then(Path::extension).is_some_and(|suffix| suffix == "damaged");
+    is_in_quarantine
         || KINDS.iter().any(|kind| kind.has(path))
         || WITHOUT_FAULTS.iter().any(|(suffix, _)| is_called(path, suffix))
 }

@@ -1,7 +1,7 @@
 //! Injects the fault of a case, and checks that it has taken effect.
 
 use super::Run;
-use super::case::{FileFault, Moment, Place};
+use super::case::{FileFault, FilePosition, Moment};
 use super::files::{Directory, Needs, Which, directory_name};
 use super::workload::LogKind;
 use crate::check::{Violation, violation};
@@ -26,9 +26,9 @@ fn last_used(bytes: &[u8]) -> Option<usize> {
 
 /// Resolves a position to an index in these bytes. It avoids padding and preallocated zeros, if the file has other
 /// bytes.
-fn position(bytes: &[u8], place: Place) -> usize {
+fn byte_index(bytes: &[u8], position: FilePosition) -> usize {
     let used = last_used(bytes).map_or(bytes.len(), |last| last + 1);
-    let at = place.among(used);
+    let at = position.among(used);
     last_used(&bytes[..=at]).unwrap_or(at)
 }
 
@@ -84,7 +84,7 @@ impl Run {
                 _ => continue,
             };
             let Some(bytes) = disk.file(path).filter(|bytes| !bytes.is_empty()) else { continue };
-            let at = position(&bytes, self.case.place);
+            let at = byte_index(&bytes, self.case.position);
             let fault = self.case.fault;
             self.simulation.sim.log(|| format!("-- {fault:?}: n{node}, {path:?} at {at} of {} bytes", bytes.len()));
             if fault == FileFault::FailedRead {

@@ -34,7 +34,11 @@ fn problems_of(broker: &Broker) -> Vec<Problem> {
         node: broker.node,
         now_ms: broker.runtime.wall().0,
         image: &broker.metadata.image(),
-        obstacles: broker.cluster.as_ref().map(|cluster| cluster.controller_client.obstacles()).unwrap_or_default(),
+        demotion_reasons: broker
+            .cluster
+            .as_ref()
+            .map(|cluster| cluster.controller_client.demotion_reasons())
+            .unwrap_or_default(),
         logs: broker.partitions.facts(),
         not_ready: None,
         quorum: None,

@@ -1,7 +1,7 @@
 use super::case::{FileFault, select};
 use super::files::is_listed;
 use super::*;
-use chronik_replicas::engines::notes::{NOTES, OTHER_FILES};
+use chronik_replicas::engines::state_files::{OTHER_FILES, STATE_FILES};
 use std::path::Path;
 
 fn named(name: &str) -> Case {
@@ -16,13 +16,13 @@ fn passed(name: &str) -> Outcome {
 
 #[test]
 fn each_small_file_of_a_data_directory_is_in_the_list() {
-    for name in NOTES.iter().chain(OTHER_FILES) {
+    for name in STATE_FILES.iter().chain(OTHER_FILES) {
         assert!(is_listed(Path::new(name)), "add {name} to tests/sim/src/single_faults/files.rs");
     }
 }
 
 #[test]
-fn a_drive_notes_new_kinds_of_files() {
+fn a_drive_records_new_kinds_of_files() {
     let setup = Setup { case: named("control"), drives: Arc::default(), is_pair: false };
     let drive = setup.drive(NodeId(1), Default::default());
     drive.create_dir(Path::new("07-0")).expect("it is new");

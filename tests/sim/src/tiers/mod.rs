@@ -9,7 +9,7 @@ mod tests;
 use crate::check::cluster_state::ClusterState;
 use crate::check::{Violation, violation};
 use crate::keyed::{KeyedRecord, keyed_records};
-use crate::node::observed::placed;
+use crate::node::observed::logged_batches;
 use crate::rng::Rng;
 use crate::rt::SIMULATION;
 use crate::simulation::Simulation;
@@ -91,7 +91,7 @@ fn named(model: &Model, image: &Image, log: LogId, pointer: &Pointer) -> Result<
 
 /// The pointers of topics that exist or can be restored.
 fn live_pointers(image: &Image) -> impl Iterator<Item = (LogId, Pointer)> {
-    image.pointers().filter(|(log, _)| image.existing_or_kept(log.topic).is_some())
+    image.pointers().filter(|(log, _)| image.existing_or_soft_deleted(log.topic).is_some())
 }
 
 impl Simulation {
@@ -183,7 +183,7 @@ impl Simulation {
             let Some(history) = rules.cluster.histories.get(&log) else { continue };
             let objects = named(&model, image, log, &pointer)?;
             let bytes: u64 = objects.iter().map(|object| object.len() as u64).sum();
-            let batches = placed(&objects.into_iter().collect()).unwrap_or_default();
+            let batches = logged_batches(&objects.into_iter().collect()).unwrap_or_default();
             let (mut next, is_compacted) = (pointer.start, rules.cluster.forms.is_compacted(log));
             for batch in batches.iter().filter(|batch| batch.next > pointer.start) {
                 let committed = history.batches.get(batch.base);

@@ -12,8 +12,7 @@ use crate::simulation::Simulation;
 use bytes::Bytes;
 use chronik_core::ids::{LogId, Offset};
 use chronik_core::metadata::Image;
-use chronik_core::metadata::ownership::OWNERS;
-use chronik_core::metadata::ownership::{Claim, first_version};
+use chronik_core::metadata::ownership::{Claim, OWNERS, first_version};
 use chronik_core::metadata::remote::Stamp;
 use chronik_core::remote::keys::{Kind, Name};
 use chronik_core::remote::owner::next_generation;
@@ -173,7 +172,7 @@ impl Simulation {
         self.adopt(generation, grant).await;
         while let Some(image) = self.image().filter(|image| image.has_remote_topics()) {
             let is_deleted = |(log, key): &&(LogId, String)| {
-                image.existing_or_kept(log.topic).is_some() && !self.store_model().objects.contains_key(key)
+                image.existing_or_soft_deleted(log.topic).is_some() && !self.store_model().objects.contains_key(key)
             };
             let deleted = uploads.iter().find(is_deleted).map(|(_, key)| key.clone());
             self.breaks("objects of another owner stay", deleted);

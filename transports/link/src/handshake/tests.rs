@@ -55,7 +55,7 @@ fn a_valid_hello_is_accepted() {
 }
 
 #[test]
-fn releases_before_0_5_are_refused_and_noted() {
+fn releases_before_0_5_are_refused_and_recorded() {
     let own = own();
     let check = |release: &str, cluster_id: &str| {
         let hello = Hello { release: release.into(), cluster_id: cluster_id.into(), ..hello() };

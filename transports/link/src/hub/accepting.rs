@@ -23,7 +23,7 @@ pub(super) struct IncompleteSession {
 
 /// Accepts lanes as long as the hub exists.
 pub(super) async fn listen(hub: Weak<Hub>, incoming: &mut dyn Incoming) {
-    let places = Arc::new(Semaphore::new(HANDSHAKES_MAX));
+    let slots = Arc::new(Semaphore::new(HANDSHAKES_MAX));
     loop {
         let lane = match incoming.accept().await {
             Ok(lane) => lane,
@@ -35,7 +35,7 @@ pub(super) async fn listen(hub: Weak<Hub>, incoming: &mut dyn Incoming) {
             }
         };
         // Limits concurrent handshakes; each one has a time limit.
-        let Ok(place) = places.clone().acquire_owned().await else { return };
+        let Ok(slot) = slots.clone().acquire_owned().await else { return };
         let Some(hub) = hub.upgrade() else { return };
         tokio::spawn(async move {
             let remote = lane.remote;
@@ -45,7 +45,7 @@ pub(super) async fn listen(hub: Weak<Hub>, incoming: &mut dyn Incoming) {
                     hub.record_refusal(node, words);
                 }
             }
-            drop(place);
+            drop(slot);
         });
     }
 }

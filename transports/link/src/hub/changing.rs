@@ -29,7 +29,7 @@ const NOTICE: Duration = TICK.saturating_mul(3);
 /// Time after a change before the next link changes. Followers need one round trip to receive records again.
 const SETTLING: Duration = Duration::from_millis(300);
 /// The longest wait for one other link. Its node may hang.
-const TURN_MAX: Duration = Duration::from_secs(15);
+const OTHER_LINK_WAIT_MAX: Duration = Duration::from_secs(15);
 /// The pause after a failed change. A probe costs a connection, and the operator should not wait long after a repair.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
@@ -82,7 +82,7 @@ impl Hub {
     }
 
     /// Why no attempt can succeed.
-    fn obstacle(&self, session: &Session, goal: Goal) -> Option<String> {
+    fn blocker(&self, session: &Session, goal: Goal) -> Option<String> {
         let own = self.link(goal.transport).is_none().then(|| lacks_transport(self.own.node, goal.transport));
         own.or_else(|| session.refuses(goal.transport))
     }
@@ -100,7 +100,7 @@ impl Hub {
 
     fn state_of(&self, session: &Session) -> LinkState {
         let (own, peer, goal) = (self.own.node, session.peer.node, self.goal(session));
-        let why = goal.and_then(|goal| self.obstacle(session, goal).or_else(|| Some(self.failure(peer, goal)?.0)));
+        let why = goal.and_then(|goal| self.blocker(session, goal).or_else(|| Some(self.failure(peer, goal)?.0)));
         let changed_at = self.peers().dialled.get(&peer).map(|dialled| dialled.changed_at);
         // Only a peer that is dialled has a task that changes its link.
         let is_changing = changed_at
@@ -142,10 +142,10 @@ impl Hub {
     /// The first link that changes before the one to this peer.
     fn waits_for(&self, peer: NodeId) -> Option<(i32, i32)> {
         let controller = self.preferences.get().and_then(|it| it.controller()).map(|node| node.0);
-        let place =
+        let rank =
             |(lower, higher): (i32, i32)| (controller.is_some_and(|it| it == lower || it == higher), lower, higher);
         let changing = self.links().into_iter().filter(|link| link.is_changing).map(|link| (link.lower, link.higher));
-        changing.filter(|link| place(*link) < place((self.own.node.0, peer.0))).min_by_key(|link| place(*link))
+        changing.filter(|link| rank(*link) < rank((self.own.node.0, peer.0))).min_by_key(|link| rank(*link))
     }
 
     /// Changes the transport of a session's link, which has been proven. The old session continues after a failure.
@@ -221,7 +221,7 @@ pub(super) async fn due(hub: &Weak<Hub>, session: &Session) -> Ready {
     loop {
         tokio::time::sleep(TICK).await;
         let Some(hub) = hub.upgrade().filter(|hub| hub.own.node < peer) else { return std::future::pending().await };
-        let goal = hub.goal(session).filter(|goal| hub.obstacle(session, *goal).is_none());
+        let goal = hub.goal(session).filter(|goal| hub.blocker(session, *goal).is_none());
         noticed = goal.map(|goal| noticed.filter(|(before, _)| *before == goal).unwrap_or((goal, Instant::now())));
         let Some((goal, _)) = noticed.filter(|(_, since)| since.elapsed() >= NOTICE) else { continue };
         if hub.failure(peer, goal).is_some_and(|(_, at)| at.elapsed() < RETRY_PAUSE) {
@@ -229,7 +229,7 @@ pub(super) async fn due(hub: &Weak<Hub>, session: &Session) -> Ready {
         }
         let first = hub.waits_for(peer);
         waiting = first.map(|link| waiting.filter(|(before, _)| *before == link).unwrap_or((link, Instant::now())));
-        if waiting.is_none_or(|(_, since)| since.elapsed() >= TURN_MAX)
+        if waiting.is_none_or(|(_, since)| since.elapsed() >= OTHER_LINK_WAIT_MAX)
             && let Some(proven) = hub.prove(session, goal).await
         {
             return proven;

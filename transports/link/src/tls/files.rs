@@ -1,7 +1,7 @@
 //! Reads certificates and private keys from PEM files, for every connection that uses TLS.
 
 use super::{TlsError, Validity};
-use chronik_core::text::without_mark;
+use chronik_core::text::without_bom;
 use chronik_tls::{KeyError, certified_key, explain_pem};
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
@@ -72,7 +72,7 @@ impl CertificateList {
     pub fn read(path: &Path) -> Result<Self, TlsError> {
         let pem = read(path)?;
         let is_comment = |line: &[u8]| matches!(line.trim_ascii(), [] | [b'#', ..]);
-        if without_mark(&pem).split(|byte| *byte == b'\n').all(is_comment) {
+        if without_bom(&pem).split(|byte| *byte == b'\n').all(is_comment) {
             return Ok(Self { certificates: Vec::new(), validity: None });
         }
         let certificates = certificates_in(&pem, path)?;
@@ -92,14 +92,14 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
 }
 
 fn certificates_in(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_mark(pem)).collect();
+    let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(without_bom(pem)).collect();
     let read = read.map_err(|why| TlsError::unreadable(path, &explain_pem(&why)))?;
     if read.is_empty() { Err(TlsError::NoCertificate { path: path.into() }) } else { Ok(read) }
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let pem = read(path)?;
-    PrivateKeyDer::from_pem_slice(without_mark(&pem)).map_err(|why| {
+    PrivateKeyDer::from_pem_slice(without_bom(&pem)).map_err(|why| {
         let is_encrypted = || {
             let has = |words: &[u8]| pem.windows(words.len()).any(|found| found == words);
             has(b"BEGIN ENCRYPTED PRIVATE KEY") || has(b"Proc-Type: 4,ENCRYPTED")

@@ -5,14 +5,14 @@
 //!
 //! **Invariant:** what is found here stays untrusted. It may have been disabled on purpose.
 
-use chronik_core::text::{read_file, without_mark};
+use chronik_core::text::{read_file, without_bom};
 use std::path::Path;
 
 const BEGIN: &[u8] = b"-----BEGIN ";
 const END: &[u8] = b"-----END ";
 const DASHES: &[u8] = b"-----";
 const CERTIFICATE: &[u8] = b"CERTIFICATE";
-const MARK: &[u8] = b"\xef\xbb\xbf";
+const BOM: &[u8] = b"\xef\xbb\xbf";
 /// This many skipped parts of one file are explained. The others are counted.
 const EXPLAINED_MAX: usize = 10;
 
@@ -22,7 +22,7 @@ enum Cause {
     #[error("it begins in the line in which the previous block ends. Insert a line end before -----BEGIN")]
     Joined,
     #[error("a byte order mark is before -----BEGIN. Remove the mark")]
-    Mark,
+    Bom,
     #[error("it is indented. Remove the indentation")]
     Indented,
     #[error("it is in a comment. Let its lines begin without #, or delete them")]
@@ -60,7 +60,7 @@ pub fn in_file(path: &Path) -> Vec<String> {
 
 /// A warning for each skipped certificate, without a full stop. It begins with `source` and the line, and quotes no content.
 pub fn in_text(pem: &[u8], source: &str) -> Vec<String> {
-    let found = find(without_mark(pem));
+    let found = find(without_bom(pem));
     let explain =
         |(line, cause): &(usize, Cause)| format!("{source}, line {line}: a certificate is skipped, because {cause}");
     let mut warnings = Vec::from_iter(found.iter().take(EXPLAINED_MAX).map(explain));
@@ -126,8 +126,8 @@ fn ends(line: &[u8], label: &[u8]) -> bool {
 
 /// Each `word` after a dash, with the text before and after it. Word processors replace dashes with characters beyond ASCII.
 fn delimiters<'a>(text: &'a [u8], word: &'static [u8]) -> impl Iterator<Item = (&'a [u8], &'a [u8])> {
-    let places = (0..text.len()).filter(move |at| text[*at..].starts_with(word));
-    let split = places.map(move |at| (&text[..at], &text[at + word.len()..]));
+    let offsets = (0..text.len()).filter(move |at| text[*at..].starts_with(word));
+    let split = offsets.map(move |at| (&text[..at], &text[at + word.len()..]));
     split.filter(|(before, _)| before.trim_ascii_end().last().is_some_and(|last| *last == b'-' || !last.is_ascii()))
 }
 
@@ -147,7 +147,7 @@ fn cause(line: &[u8], before: &[u8], after: &[u8]) -> Option<Cause> {
     Some(match before.strip_suffix(DASHES) {
         _ if line.windows(3).take(LABEL_BYTES_MAX).any(|bytes| bytes == b"\0-\0") => Cause::Utf16,
         None | Some([]) => Cause::OtherBegin,
-        Some(text) if text.ends_with(MARK) => Cause::Mark,
+        Some(text) if text.ends_with(BOM) => Cause::Bom,
         Some(text) if text.trim_ascii_end().ends_with(DASHES) => Cause::Joined,
         Some(text) if text.iter().all(|byte| *byte == b'-') => Cause::OtherBegin,
         Some(text) if text.trim_ascii().is_empty() => Cause::Indented,
@@ -172,7 +172,7 @@ mod tests {
     const KEY: &str = "-----BEGIN PRIVATE KEY-----\nMIIEvQIBADAN\n-----END PRIVATE KEY-----\n";
 
     fn count_read(pem: &[u8]) -> usize {
-        CertificateDer::pem_slice_iter(without_mark(pem)).collect::<Result<Vec<_>, _>>().expect("no error").len()
+        CertificateDer::pem_slice_iter(without_bom(pem)).collect::<Result<Vec<_>, _>>().expect("no error").len()
     }
 
     fn with_prefix(prefix: &str, text: &str) -> String {
@@ -184,7 +184,7 @@ mod tests {
         let utf16 = Vec::from_iter(format!("\u{feff}{ONE}").encode_utf16().flat_map(u16::to_le_bytes));
         let der = b"\x30\x82\x01\x0a\x30\x82\x01\x59\xa0\x03\x02\x01\x02\x02".to_vec();
         for (second, cause) in [
-            (format!("\u{feff}{ONE}").into_bytes(), Cause::Mark),
+            (format!("\u{feff}{ONE}").into_bytes(), Cause::Bom),
             (with_prefix("  ", ONE).into(), Cause::Indented),
             (format!("\t{ONE}").into(), Cause::Indented),
             (with_prefix("# ", ONE).into(), Cause::Comment),

@@ -3,8 +3,7 @@
 use crate::mirror::{states, topics};
 use crate::output::{self, Table};
 use chronik_admin::failure::Failure;
-use chronik_admin::text;
-use chronik_admin::text::{counted, or_dash};
+use chronik_admin::text::{self, counted, or_dash};
 use chronik_client::ClientError;
 use chronik_proto_kafka::api::metadata::MetadataResponseTopic;
 use serde_json::{Value, json};

@@ -129,13 +129,13 @@ impl<'a> Comparison<'a> {
                 }
             }
         }
-        for (cluster, place) in [(&self.here, "here"), (&self.source, "at the source")] {
+        for (cluster, side) in [(&self.here, "here"), (&self.source, "at the source")] {
             let unread = cluster.unread.iter().map(|(part, why)| (words::part(*part).to_owned(), why.to_string()));
             let hidden = (!cluster.hidden_groups.is_empty())
                 .then(|| (named("group", &cluster.hidden_groups), "the user may not read the offsets".to_owned()));
             findings
                 .warnings
-                .extend(unread.chain(hidden).map(|(what, why)| format!("Not compared: {what} {place}: {why}.")));
+                .extend(unread.chain(hidden).map(|(what, why)| format!("Not compared: {what} {side}: {why}.")));
         }
         findings
     }

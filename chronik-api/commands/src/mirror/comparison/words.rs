@@ -5,7 +5,7 @@ use crate::mirror::states::named;
 use chronik_admin::mirror_locks::removal;
 use chronik_core::metadata::mirror::{LACKS_OLD_RECORDS, Mirrored};
 use chronik_core::mirror::comparison::Difference::{self, *};
-use chronik_core::mirror::comparison::Place;
+use chronik_core::mirror::comparison::OffsetPair;
 use chronik_core::security::acl::Acl;
 
 pub fn part(part: Part) -> &'static str {
@@ -56,21 +56,21 @@ pub fn without_deletion(mut line: String) -> String {
 pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Difference) -> String {
     let again = format!("`chronik topic delete {topic}` here lets `chronik mirror run` copy it again");
     match difference {
-        StartsLater(Place { partition, here, source }) if !mirror.state.is_before_switch() => {
+        StartsLater(OffsetPair { partition, here, source }) if !mirror.state.is_before_switch() => {
             format!("Only the source still has the offsets from {source} up to {here} of {topic} partition {partition}")
         }
-        StartsLater(Place { partition, here, source }) => format!(
+        StartsLater(OffsetPair { partition, here, source }) => format!(
             "Topic {topic} {LACKS_OLD_RECORDS}: partition {partition} starts at offset {here} here, and at {source} there. {again}"
         ),
         Reported(text) => text.clone(),
-        SourceStartsLater(Place { partition, here, source }) => format!(
+        SourceStartsLater(OffsetPair { partition, here, source }) => format!(
             "The source has deleted the offsets from {here} up to {source} of {topic} partition {partition}, which the retention \
              here keeps. A return deletes them here, too"
         ),
-        SourceIsShort(Place { partition, here, source }) => {
+        SourceIsShort(OffsetPair { partition, here, source }) => {
             format!("The source has lost the offsets from {source} up to {here} of {topic} partition {partition}")
         }
-        SourceIsLong(Place { partition, here, source }) => format!(
+        SourceIsLong(OffsetPair { partition, here, source }) => format!(
             "The source has the offsets from {here} up to {source} of {topic} partition {partition}, which may be missing here"
         ),
         LacksPartitions { here, source } => format!(
@@ -82,7 +82,7 @@ pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Differen
         Restored => format!(
             "Topic {topic} was restored, and never follows its source again. If its records here are not needed, {again}"
         ),
-        GroupAhead { group, at: Place { partition, here, source }, .. } => format!(
+        GroupAhead { group, at: OffsetPair { partition, here, source }, .. } => format!(
             "Group {group} has offset {here} of {topic} partition {partition} here, and {source} at the source. Its consumers skip \
              the records in between, unless you run `chronik group reset-offsets` here"
         ),
@@ -94,7 +94,7 @@ pub fn of(Mirrored { name: topic, mirror, .. }: &Mirrored, difference: &Differen
             "Group {group} has an offset of {topic} partition {partition} here, and the source shows none. If it was deleted there, \
              run `chronik group delete-offsets` here, or its consumers skip records"
         ),
-        GroupAheadAtSource { group, at: Place { partition, here, source }, .. } => format!(
+        GroupAheadAtSource { group, at: OffsetPair { partition, here, source }, .. } => format!(
             "A return sets group {group} back from offset {source} to {here} of {topic} partition {partition} at the source. To keep \
              its progress there, run `chronik group delete-offsets` here"
         ),

@@ -14,8 +14,7 @@ pub use routes::{Route, Router};
 
 use super::source::{Sides, at_source};
 use super::{settings, states};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::hints;
 use chronik_client::fetcher::Fetcher;
 use chronik_client::{ClientError, Isolation};
@@ -117,8 +116,8 @@ impl Meter {
         let bucket = || self.bucket.lock().unwrap_or_else(PoisonError::into_inner);
         // The bytes are charged afterwards, so that a lane that waits for records holds none back.
         let (now, allowed) = (self.began.elapsed(), bucket().ask(Monotonic(self.began.elapsed()), 0));
-        if let Err(Monotonic(turn)) = allowed {
-            std::thread::sleep(turn.saturating_sub(now));
+        if let Err(Monotonic(retry_at)) = allowed {
+            std::thread::sleep(retry_at.saturating_sub(now));
             return None;
         }
         let (isolation, bytes_max) = (Isolation::ReadUncommitted, self.fetch_bytes);

@@ -3,8 +3,7 @@
 use super::super::source::{Sides, at_source, by_name, followed_partitions};
 use super::super::{settings, states};
 use super::Trouble;
-use chronik_admin::configs::Described;
-use chronik_admin::configs::Owner;
+use chronik_admin::configs::{Described, Owner};
 use chronik_admin::failure::Failure;
 use chronik_client::leaders::{Led, partitions_in};
 use chronik_core::ids::TopicId;

@@ -90,10 +90,10 @@ pub fn copy_last(
             Err(why) => {
                 let present = if why.is_transient() { Vec::new() } else { read::list(to).unwrap_or_default() };
                 if let Some(other) = present.iter().find(|it| it.name == name && it.offset_kind() != kind) {
-                    let place = if way == Way::In { "here" } else { "at the source" };
+                    let side = if way == Way::In { "here" } else { "at the source" };
                     return Err(Failure::failed(format!(
-                        "the offsets of group {name} cannot be copied: it is a {} group {place}, and has another type in the \
-                         other cluster\n  Run `chronik group delete {name}` {place}, or leave it out with --ignore-group.",
+                        "the offsets of group {name} cannot be copied: it is a {} group {side}, and has another type in the \
+                         other cluster\n  Run `chronik group delete {name}` {side}, or leave it out with --ignore-group.",
                         other.kind
                     )));
                 }
@@ -151,9 +151,9 @@ pub fn follow_deletions(
 
 /// Replaces the offset metadata of release 0.2.0 in groups without members, in one attempt. Kafka Streams 2.8 cannot
 /// read it.
-pub fn renew_marks(target: &mut Client, topics: &[&str]) {
+pub fn renew_offset_tags(target: &mut Client, topics: &[&str]) {
     let failures = match read::with_offsets_once(target, &|group| !group.may_have_members, &[]) {
-        Ok(groups) => groups.iter().filter_map(|group| one::renew_marks(target, group, topics).err()).collect(),
+        Ok(groups) => groups.iter().filter_map(|group| one::renew_offset_tags(target, group, topics).err()).collect(),
         Err(why) => vec![why],
     };
     if let Some(why) = failures.first() {

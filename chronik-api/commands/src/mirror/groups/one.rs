@@ -7,7 +7,7 @@ use chronik_client::groups::at_coordinator;
 use chronik_client::offsets::{Committer, Offsets};
 use chronik_client::{Client, ClientError, To};
 use chronik_core::mirror::comparison::Author;
-use chronik_core::mirror::groups::{Decision, Seen, Way, decide, mark, metadata};
+use chronik_core::mirror::groups::{Decision, Seen, Way, decide, metadata, offset_tag};
 use chronik_core::mirror::switching::PAUSE;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::offset_commit::OffsetCommitRequestPartition;
@@ -161,9 +161,9 @@ impl Wanted<'_> {
 
 /// Replaces the offset metadata of release 0.2.0 in these topics. The coordinator refuses that if the group has
 /// members.
-pub fn renew_marks(client: &mut Client, group: &Group, topics: &[&str]) -> Result<(), ClientError> {
+pub fn renew_offset_tags(client: &mut Client, group: &Group, topics: &[&str]) -> Result<(), ClientError> {
     let is_old = |((topic, _), it): &(&(String, i32), &Stored)| {
-        it.author == Author::Mirror && *it.metadata != *mark(it.offset) && topics.contains(&&**topic)
+        it.author == Author::Mirror && *it.metadata != *offset_tag(it.offset) && topics.contains(&&**topic)
     };
     if !group.offsets.iter().flatten().any(|it| is_old(&it)) {
         return Ok(());
@@ -176,7 +176,7 @@ pub fn renew_marks(client: &mut Client, group: &Group, topics: &[&str]) -> Resul
                 partition_index: *partition,
                 committed_offset: it.offset,
                 committed_leader_epoch: -1,
-                committed_metadata: Some(mark(it.offset).into()),
+                committed_metadata: Some(offset_tag(it.offset).into()),
             },
         )
     });

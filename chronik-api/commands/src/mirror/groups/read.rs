@@ -7,7 +7,7 @@ use chronik_client::leaders::{Led, partitions_in};
 use chronik_client::offsets::{BY_NAME, Offsets};
 use chronik_client::{Client, ClientError, To, check, groups, shares};
 use chronik_core::mirror::comparison::Author;
-use chronik_core::mirror::groups::{is_mark, may_be_copy};
+use chronik_core::mirror::groups::{is_offset_tag, may_be_copy};
 use chronik_core::names::CONSUMER_OFFSETS;
 use chronik_proto_kafka::api::list_groups::ListGroupsRequest;
 use chronik_proto_kafka::api::offset_fetch::{
@@ -194,7 +194,7 @@ fn stored(
         }
         if at.committed_offset >= 0 || !is_stable {
             let metadata = at.metadata.clone().unwrap_or_default();
-            let author = if is_mark(&metadata, at.committed_offset) {
+            let author = if is_offset_tag(&metadata, at.committed_offset) {
                 Author::Mirror
             } else if may_be_copy(at.committed_leader_epoch, &metadata) {
                 Author::Unknown

@@ -8,8 +8,7 @@ use crate::mirror::plan::Plan;
 use crate::mirror::source::{Sides, at_source};
 use crate::mirror::states::{STOP_MEMBERS, listed, named};
 use crate::mirror::{ends, lock, settings};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_admin::text::counted;
 use chronik_admin::topic::patterns;
 use chronik_client::ClientError;
@@ -95,7 +94,7 @@ impl Command<'_> {
                 Err(why) => return Err(why.into()),
             }
             if advanced_at.elapsed() >= self.args.wait + QUIET {
-                let (seconds, why) = (advanced_at.elapsed().as_secs(), self.obstacle().unwrap_or_default());
+                let (seconds, why) = (advanced_at.elapsed().as_secs(), self.blocker().unwrap_or_default());
                 return Err(
                     Failure::Unavailable(format!("the return has made no progress for {seconds} s: {why}")).into()
                 );
@@ -103,18 +102,16 @@ impl Command<'_> {
             if printed_at.elapsed() >= PRINT_EVERY {
                 printed_at = Instant::now();
                 let left: u64 = self.work.machine.topics().map(|(_, partitions)| left(partitions)).sum();
-                failure::note(
-                    &match self.obstacle().filter(|_| written == 0 || advanced_at.elapsed() >= PRINT_EVERY) {
-                        Some(why) => format!("waiting: {why}"),
-                        None => format!("{written} offsets are written back, and {left} are left"),
-                    },
-                );
+                failure::note(&match self.blocker().filter(|_| written == 0 || advanced_at.elapsed() >= PRINT_EVERY) {
+                    Some(why) => format!("waiting: {why}"),
+                    None => format!("{written} offsets are written back, and {left} are left"),
+                });
             }
         }
     }
 
     /// What keeps the command from going on.
-    fn obstacle(&self) -> Option<String> {
+    fn blocker(&self) -> Option<String> {
         let partitions =
             || self.work.machine.topics().flat_map(|(topic, all)| all.iter().enumerate().map(move |it| (topic, it)));
         if partitions().any(|(_, (_, it))| it.is_in_doubt()) && self.work.trouble.is_none() {
@@ -198,11 +195,11 @@ impl Command<'_> {
         let (topics, ignored) = (self.work.topics(), &self.args.ignore_group);
         let here = groups::members(&mut self.sides.target, &ends::names(&topics))?;
         let there = groups::members(&mut self.sides.source, &ends::names(&topics)).map_err(at_source)?;
-        for (mut groups, place) in [(here, "here"), (there, "at the source")] {
+        for (mut groups, side) in [(here, "here"), (there, "at the source")] {
             groups.retain(|group| !ignored.contains(group));
             if !groups.is_empty() {
                 return Err(Failure::failed(format!(
-                    "these groups have members {place}: {}\n  {STOP_MEMBERS}.\n  While clients run here, --prepare writes back \
+                    "these groups have members {side}: {}\n  {STOP_MEMBERS}.\n  While clients run here, --prepare writes back \
                      the records so far.",
                     listed(&groups)
                 )));

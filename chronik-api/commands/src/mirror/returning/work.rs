@@ -114,7 +114,7 @@ impl Work {
     }
 
     /// Records a failure that may pass, and returns any other.
-    fn note(&mut self, failure: Failure) -> Result<(), Failure> {
+    fn record_failure(&mut self, failure: Failure) -> Result<(), Failure> {
         let Failure::Unavailable(why) = failure else { return Err(failure) };
         self.trouble = Some(why);
         Ok(())
@@ -124,8 +124,8 @@ impl Work {
     /// is fresh.
     pub fn round(&mut self, sides: &mut Sides) -> Result<bool, Failure> {
         let has_written = self.write(&mut sides.source)?;
-        let has_looked = self.look(sides).or_else(|why| self.note(why).map(|()| false))?;
-        let has_fetched = self.fetch(&mut sides.target).or_else(|why| self.note(why).map(|()| false))?;
+        let has_looked = self.look(sides).or_else(|why| self.record_failure(why).map(|()| false))?;
+        let has_fetched = self.fetch(&mut sides.target).or_else(|why| self.record_failure(why).map(|()| false))?;
         Ok(has_written || has_looked || has_fetched)
     }
 
@@ -161,7 +161,7 @@ impl Work {
                 }
                 Ok(false) if is_needed => self.trouble = Some(format!("the source has not committed the end of {led}")),
                 Ok(false) => {}
-                Err(why) => self.note(at_source(why))?,
+                Err(why) => self.record_failure(at_source(why))?,
             }
         }
         Ok(has_looked)
@@ -192,7 +192,7 @@ impl Work {
             });
             if let Err(why) = taken {
                 self.here.clear();
-                self.note(why.into())?;
+                self.record_failure(why.into())?;
             }
         }
         Ok(has_fetched)
@@ -250,7 +250,7 @@ impl Work {
                 Ok(()) => sent_markers.push((parts, source.send(To::Node(leader), &request, i16::MAX, wait))),
                 Err(why) => {
                     parts.iter().for_each(|(at, _)| self.machine.partition(*at).answered(Answer::Failed));
-                    self.note(at_source(why))?;
+                    self.record_failure(at_source(why))?;
                 }
             }
         }
@@ -299,7 +299,7 @@ impl Work {
             Ok(response) => response,
             Err(why) => {
                 parts.iter().for_each(|(at, _)| self.machine.partition(*at).answered(Answer::Lost));
-                return self.note(at_source(why)).map(|()| false);
+                return self.record_failure(at_source(why)).map(|()| false);
             }
         };
         let mut has_written = false;
@@ -311,7 +311,7 @@ impl Work {
                     has_written = true;
                     Answer::Written(offset)
                 }
-                Some(Err(why)) => self.note(refused(why)).map(|()| Answer::Failed)?,
+                Some(Err(why)) => self.record_failure(refused(why)).map(|()| Answer::Failed)?,
                 None => Answer::Lost,
             };
             self.machine.partition(at).answered(answer);

@@ -10,13 +10,12 @@ use super::schemas::{SchemaArgs, Schemas};
 use super::source::{Sides, SourceArgs, at_source};
 use super::survey::{Survey, WayBack};
 use super::{copier, ends, lock, security, settings, states, topics};
-use crate::ClientArgs;
 use crate::announce::DryRun;
-use crate::output;
-use chronik_admin::failure::Failure;
+use crate::{ClientArgs, output};
+use chronik_admin::failure::{self, Failure};
+use chronik_admin::mirror_locks;
 use chronik_admin::topic::patterns;
 use chronik_admin::values;
-use chronik_admin::{failure, mirror_locks};
 use chronik_client::Client;
 use chronik_client::mirrored::Ends;
 use chronik_core::ids::Offset;
@@ -168,7 +167,7 @@ fn say(
         failure::note(&format!("Not all partitions are available here: {why}"));
     }
     if !args.dry_run.is_on && !args.cancel {
-        groups::renew_marks(target, &ends::names(&topics));
+        groups::renew_offset_tags(target, &ends::names(&topics));
     }
     json["topics"] = topics.iter().map(states::to_json).collect();
     args.dry_run.print(&args.client, json)?;
@@ -218,7 +217,7 @@ impl Attempt<'_> {
                 notes => self.notes.extend(notes?),
             }
             if self.topics.iter().all(|topic| topic.mirror.state == State::Following)
-                && let Some(why) = words::obstacle(&self.copy_groups()?)
+                && let Some(why) = words::blocker(&self.copy_groups()?)
             {
                 return Err(Failure::failed(format!("cannot switch yet: {why}")));
             }
@@ -393,7 +392,7 @@ impl Attempt<'_> {
             Step::CopyGroups => {
                 self.schemas.copy_last(&mut self.sides, &mut self.notes)?;
                 let outcome = self.copy_groups()?;
-                self.trouble = words::obstacle(&outcome).or_else(|| words::unstable(&outcome));
+                self.trouble = words::blocker(&outcome).or_else(|| words::unstable(&outcome));
                 if self.trouble.is_none() {
                     self.switch.groups_copied();
                     self.groups = outcome.copied;

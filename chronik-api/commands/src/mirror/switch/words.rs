@@ -122,7 +122,7 @@ pub(super) fn pending(pending: &Pending) -> String {
 }
 
 /// What the operator must change before the offsets of all groups can be copied.
-pub(super) fn obstacle(Outcome { busy, ahead, .. }: &Outcome) -> Option<String> {
+pub(super) fn blocker(Outcome { busy, ahead, .. }: &Outcome) -> Option<String> {
     if !busy.is_empty() {
         return Some(format!(
             "this cluster has members of {}, so the latest offsets of the source cannot be copied\n  Stop these consumers until the \

@@ -8,8 +8,7 @@ use super::Report;
 use super::catalog::{Catalog, Key, context_of, named, needs};
 use super::plan::{IMPORT, Plan};
 use chronik_admin::failure::Failure;
-use chronik_admin::schema::registry::NO_ROUTE;
-use chronik_admin::schema::registry::{failure, found, is_gone};
+use chronik_admin::schema::registry::{NO_ROUTE, failure, found, is_gone};
 use chronik_admin::text;
 use chronik_wire::schemas::{Error, Request, Schema, Source, code};
 use std::collections::BTreeSet;
@@ -103,10 +102,10 @@ impl Writer<'_> {
                 Err(why) if why.error_code == NO_ROUTE => {
                     let of_context = self.source.versions.iter().filter(|(key, _)| context_of(&key.0) == *context);
                     let last = of_context.filter_map(|(_, schema)| schema.id).fold(known, i32::max);
-                    let place = if context.is_empty() { String::new() } else { format!(" in {context}") };
+                    let in_context = if context.is_empty() { String::new() } else { format!(" in {context}") };
                     self.report.warnings.extend((last < upto).then(|| {
                         format!(
-                            "the source has used or skipped the ids up to {upto}{place}, and the target may give those above \
+                            "the source has used or skipped the ids up to {upto}{in_context}, and the target may give those above \
                              {last} to other schemas: ids cannot be reserved over HTTP"
                         )
                     }));

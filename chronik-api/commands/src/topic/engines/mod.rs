@@ -2,13 +2,11 @@
 
 mod report;
 
-use crate::ClientArgs;
-use crate::configs;
 use crate::follow::follow;
 use crate::output::print_json;
+use crate::{ClientArgs, configs};
 use chronik_admin::configs::{Operation, Owner};
-use chronik_admin::failure;
-use chronik_admin::failure::Failure;
+use chronik_admin::failure::{self, Failure};
 use chronik_client::Client;
 use chronik_core::metadata::engines::STORAGE;
 use chronik_core::metadata::second_engine::{MOVE, Move, SHADOW, SecondEngine, Shadow};

@@ -1,8 +1,7 @@
 //! The state of a topic's shadow or move, from all brokers that have a replica.
 
 use crate::output::Table;
-use chronik_admin::configs;
-use chronik_admin::configs::Owner;
+use chronik_admin::configs::{self, Owner};
 use chronik_admin::hints::explained;
 use chronik_admin::text::size;
 use chronik_client::{Client, ClientError, To};
@@ -95,7 +94,7 @@ impl Report {
     pub fn progress(&self) -> String {
         let silent =
             self.nodes.iter().find_map(|(id, node)| Some(format!("broker {id}: {}", node.report.as_ref().err()?)));
-        let obstacle = self.failures().into_iter().chain(silent).next().map(|why| format!("; {why}"));
+        let blocker = self.failures().into_iter().chain(silent).next().map(|why| format!("; {why}"));
         format!(
             "{} of {} replicas are equal, {} are served by {}, {} offsets are left{}",
             self.sum(|report| report.phases.get("equal")),
@@ -103,7 +102,7 @@ impl Report {
             self.sum(|report| report.serving.get(&self.storage)),
             self.storage,
             self.sum(|report| Some(&report.offsets_left)),
-            obstacle.unwrap_or_default()
+            blocker.unwrap_or_default()
         )
     }
 

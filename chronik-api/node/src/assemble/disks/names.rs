@@ -1,6 +1,6 @@
 //! Finds the paths of `storage.disks` that lead to one directory, through links or further mounts.
 
-use super::{IDENTITY_FILE, LOGS_DIRECTORY, NoteFiles, on_each};
+use super::{IDENTITY_FILE, LOGS_DIRECTORY, StateFileDirectory, on_each};
 use chronik_config::Config;
 use chronik_core::disks::names::{Listed, Name, first_names};
 use chronik_replicas::engines::disks::past;
@@ -59,7 +59,7 @@ pub fn without_second_names(config: &Config) -> (Config, Vec<SecondName>) {
         return (resolved, Vec::new());
     }
     let data_dir = PathBuf::from(absolute(&config.node.data_dir));
-    let Some(mut used) = past::used_paths(&NoteFiles(data_dir.clone())) else { return (resolved, Vec::new()) };
+    let Some(mut used) = past::used_paths(&StateFileDirectory(data_dir.clone())) else { return (resolved, Vec::new()) };
     if let Some(mistaken) = mistaken_disk(config) {
         used.remove(&mistaken);
     }
@@ -93,7 +93,7 @@ fn identity_file(config: &Config) -> PathBuf {
 /// Release 0.4.0 took a second name of the data directory for a further disk, and wrote an identity there. Returns that name.
 fn mistaken_disk(config: &Config) -> Option<String> {
     let identity = fs::read(identity_file(config)).ok()?;
-    past::unused_disk(&NoteFiles(config.node.data_dir.clone()), identity).map(|disk| disk.path)
+    past::unused_disk(&StateFileDirectory(config.node.data_dir.clone()), identity).map(|disk| disk.path)
 }
 
 /// Refuses a further disk that is mounted in the place of the data directory.
@@ -111,9 +111,11 @@ pub(super) fn check_data_dir(config: &Config) -> Result<(), String> {
 /// Undoes what [`mistaken_disk`] describes. The caller has locked the data directory. After a crash or a failure between the two
 /// steps, the status names an unlisted disk without replicas.
 pub fn forget_mistaken_disk(config: &Config) {
-    let (file, notes) = (identity_file(config), NoteFiles(config.node.data_dir.clone()));
-    let Some(disk) = fs::read(&file).ok().and_then(|identity| past::unused_disk(&notes, identity)) else { return };
-    match crate::assemble::notes::remove(&file).and_then(|()| past::forget(&notes, disk.number)) {
+    let (file, state_files) = (identity_file(config), StateFileDirectory(config.node.data_dir.clone()));
+    let Some(disk) = fs::read(&file).ok().and_then(|identity| past::unused_disk(&state_files, identity)) else {
+        return;
+    };
+    match crate::assemble::state_files::remove(&file).and_then(|()| past::forget(&state_files, disk.number)) {
         Ok(()) => tracing::info!(path = disk.path, "the data directory no longer counts as a further disk, too"),
         Err(why) => tracing::warn!(path = disk.path, "the data directory still counts as a further disk, too: {why}"),
     }

@@ -60,8 +60,8 @@ fn runs_leave_no_file_for_each_partition_and_all_states_can_be_restored() {
     site.admin("topic create t --partitions 5");
     for run in 0..13 {
         (0..5).for_each(|partition| write(&site, ("t", partition), run..run + 1));
-        for place in ["backup", BUCKET] {
-            create(&site, &format!("{place} --keep 100"));
+        for destination in ["backup", BUCKET] {
+            create(&site, &format!("{destination} --keep 100"));
         }
     }
     assert_eq!(files(&site.path("backup/records")).len(), 5 * 3, "each partition has 8, 4 and 1 records");
@@ -73,10 +73,10 @@ fn runs_leave_no_file_for_each_partition_and_all_states_can_be_restored() {
     s3.bucket().day += 2;
     create(&site, BUCKET);
     assert!(s3.keys("x/data/").len() <= 13 * 2 + 4, "{:?}", s3.keys("x/data/"));
-    for place in ["backup", BUCKET] {
-        assert!(site.run(&format!("backup verify {place}")).contains("Earlier states checked: 12."));
+    for destination in ["backup", BUCKET] {
+        assert!(site.run(&format!("backup verify {destination}")).contains("Earlier states checked: 12."));
         for state in [2, 9, 13] {
-            site.restore_backup(&format!("{place} --state {state}"));
+            site.restore_backup(&format!("{destination} --state {state}"));
             assert_eq!([values(&site, T), values(&site, ("t", 4))], [(); 2].map(|()| Vec::from_iter(0..state)));
         }
     }
@@ -194,8 +194,8 @@ fn a_damaged_manifest_names_the_way_to_the_previous_state() {
     let (mut site, s3) = started();
     for value in 1..3 {
         write(&site, T, value..value + 1);
-        for place in ["backup", BUCKET] {
-            create(&site, place);
+        for destination in ["backup", BUCKET] {
+            create(&site, destination);
         }
     }
     let latest = s3.keys("x/manifests/").pop_last().expect("a manifest");
@@ -205,17 +205,17 @@ fn a_damaged_manifest_names_the_way_to_the_previous_state() {
     fs::write(site.path("backup/manifest"), "junk").expect("damaged");
     site.refused("backup list backup", "replace `manifest` in the copy");
     fs::copy(files(&site.path("backup/states")).remove(0), site.path("backup/manifest")).expect("copied");
-    for place in ["backup", BUCKET] {
-        site.restore_backup(place);
-        assert_eq!(values(&site, T), [0, 1], "{place}");
+    for destination in ["backup", BUCKET] {
+        site.restore_backup(destination);
+        assert_eq!(values(&site, T), [0, 1], "{destination}");
     }
 }
 
 #[test]
 fn a_backup_without_manifests_is_not_begun_anew() {
     let (mut site, s3) = started();
-    for place in ["backup", BUCKET] {
-        create(&site, place);
+    for destination in ["backup", BUCKET] {
+        create(&site, destination);
     }
     let manifests = Vec::from_iter(s3.bucket().objects.extract_if(.., |key, _| key.starts_with("x/manifests/")));
     fs::rename(site.path("backup/manifest"), site.path("aside")).expect("moved");
@@ -228,9 +228,9 @@ fn a_backup_without_manifests_is_not_begun_anew() {
     assert_eq!((s3.keys(""), files(&site.path("backup"))), before);
     s3.bucket().objects.extend(manifests);
     fs::rename(site.path("aside"), site.path("backup/manifest")).expect("moved");
-    for place in ["backup", BUCKET] {
-        site.restore_backup(place);
-        assert_eq!(values(&site, T), [0], "{place}");
+    for destination in ["backup", BUCKET] {
+        site.restore_backup(destination);
+        assert_eq!(values(&site, T), [0], "{destination}");
     }
 }
 
@@ -345,7 +345,7 @@ fn a_run_warns_of_a_bucket_that_keeps_versions() {
 }
 
 #[test]
-fn places_that_cannot_keep_a_backup_are_refused() {
+fn destinations_that_cannot_keep_a_backup_are_refused() {
     let (site, s3) = started();
     s3.bucket().ignores_conditions = true;
     site.refused(&format!("backup create {BUCKET}"), "ignores the condition");
@@ -410,15 +410,15 @@ fn an_interrupted_first_run_continues_and_no_deleted_key_returns() {
         site.admin("topic compact table");
         ensure(site.read(TABLE, 4).len() == 2, || "the tombstone is still there".into())
     });
-    for place in ["backup", BUCKET] {
-        site.refused(&format!("backup verify {place}"), "has no complete backup");
-        let created = create(&site, place);
+    for destination in ["backup", BUCKET] {
+        site.refused(&format!("backup verify {destination}"), "has no complete backup");
+        let created = create(&site, destination);
         assert!(created["copied_bytes"].as_u64() < created["bytes"].as_u64() && created["state"] == 1, "{created}");
     }
     assert!(manifest(&site).contains("\"keep\":3") && !site.path("backup/manifest.next").exists());
-    for place in ["backup", BUCKET] {
-        site.restore_backup(place);
-        assert_eq!((values(&site, T), values(&site, TABLE)), (Vec::from_iter(0..20), vec![2, 3]), "{place}");
+    for destination in ["backup", BUCKET] {
+        site.restore_backup(destination);
+        assert_eq!((values(&site, T), values(&site, TABLE)), (Vec::from_iter(0..20), vec![2, 3]), "{destination}");
     }
 }
 
@@ -433,12 +433,12 @@ fn backups_of_format_3_are_restored_and_continued() {
     }
     assert!(manifest(&site).starts_with("chronik-backup 3 "));
     site.start(&[1], &[]);
-    for place in ["backup", BUCKET, "unfinished"] {
-        assert_eq!(create(&site, place)["copied_bytes"], 0, "{place}");
-        site.run(&format!("backup verify {place}"));
+    for destination in ["backup", BUCKET, "unfinished"] {
+        assert_eq!(create(&site, destination)["copied_bytes"], 0, "{destination}");
+        site.run(&format!("backup verify {destination}"));
     }
-    for (place, state, count) in [("backup", 2, 2), (BUCKET, 3, 3), ("unfinished", 1, 6)] {
-        site.restore_backup(&format!("{place} --state {state}"));
-        assert_eq!(values(&site, T), Vec::from_iter(0..count), "{place}");
+    for (destination, state, count) in [("backup", 2, 2), (BUCKET, 3, 3), ("unfinished", 1, 6)] {
+        site.restore_backup(&format!("{destination} --state {state}"));
+        assert_eq!(values(&site, T), Vec::from_iter(0..count), "{destination}");
     }
 }

@@ -21,9 +21,9 @@ pub(super) fn encode(Snapshot { disks, findings, .. }: &Snapshot, out: &mut Fami
     // Only a node with several disks always has these series.
     let problems: [Series<DiskFacts, bool>; 4] = [
         ("chronik_disk_offline", "1 if the node cannot use the disk", DiskFacts::is_offline),
-        ("chronik_disk_full", "1 if the disk refuses records", DiskFacts::lacks_room),
+        ("chronik_disk_full", "1 if the disk refuses records", DiskFacts::lacks_space),
         ("chronik_disk_takes_no_replicas", "1 if the disk lacks inodes, or has failed to create a log", |disk| {
-            disk.lack_besides_room().is_some()
+            disk.lack_besides_space().is_some()
         }),
         ("chronik_disk_drain_waits", "1 if the drain of the disk cannot advance", |disk| disk.drain_waits.is_some()),
     ];

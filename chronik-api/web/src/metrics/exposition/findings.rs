@@ -36,7 +36,7 @@ pub(super) fn encode(Snapshot { findings, scrub, .. }: &Snapshot, out: &mut Fami
         (
             "chronik_remains_kept",
             "Quarantined logs that may have the last copy of records",
-            findings.remains.iter().filter(|remains| remains.stays.is_some()).count(),
+            findings.quarantine.iter().filter(|quarantine| quarantine.stays.is_some()).count(),
         ),
         ("chronik_clock_in_doubt", "1 if the clock has jumped, or differs from others", findings.clock.iter().len()),
         ("chronik_tasks_failing", "Background tasks that have panicked", findings.tasks.len()),

@@ -12,7 +12,7 @@ pub(super) fn encode(snapshot: &Snapshot, out: &mut Families<'_>) -> fmt::Result
         ("chronik_rebalance_steps_left", "Steps of the running rebalance that are left", moves.rebalance_steps_left),
         ("chronik_growth_replicas_left", "Replicas that topics have requested and lack", moves.growth_replicas_left),
         ("chronik_partitions_moving", "Partitions whose replicas are being reassigned", moves.partitions_moving),
-        ("chronik_moves_blocked", "Causes that stop drains, rebalances and requests for replicas", moves.hindrances),
+        ("chronik_moves_blocked", "Causes that stop drains, rebalances and requests for replicas", moves.blockers),
     ] {
         out.gauge(name, help, value)?;
     }

@@ -1,7 +1,7 @@
 //! Each test exceeds a limit of the manual, and puts the worst values last.
 
 use super::*;
-use chronik_runtime::metrics::{CompactionObstacle, CompactionSample, GroupSample, PartitionLag, ShareSample};
+use chronik_runtime::metrics::{CompactionBlocker, CompactionSample, GroupSample, PartitionLag, ShareSample};
 use chronik_wire::operations::reports::RemotePartition;
 use chronik_wire::status::MirrorStatus;
 
@@ -51,8 +51,8 @@ async fn partitions_in_trouble_are_kept() {
     let mut partitions = Vec::from_iter((0..10_003).map(partition));
     partitions[10_000].offline = true;
     partitions[10_001].follower_lag = 5;
-    let obstacle = Some(CompactionObstacle::Storage);
-    partitions[10_002].compaction = Some(CompactionSample { obstacle, ..Default::default() });
+    let blocker = Some(CompactionBlocker::Storage);
+    partitions[10_002].compaction = Some(CompactionSample { blocker, ..Default::default() });
     let lines = [
         r#"chronik_partition_offline{topic="t",partition="10000"} 1"#,
         r#"chronik_partition_follower_lag{topic="t",partition="10001"} 5"#,

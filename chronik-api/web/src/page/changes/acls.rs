@@ -6,9 +6,8 @@
 use super::{Change, Done, Error, Work};
 use crate::page::Person;
 use crate::page::access::is_super_user;
-use chronik_admin::acl;
 use chronik_admin::acl::plan::{Addition, Shown, resource_kind};
-use chronik_admin::acl::words;
+use chronik_admin::acl::{self, words};
 use chronik_admin::names::{Users, resource_doubt};
 use chronik_admin::text::counted;
 use chronik_core::security::acl::{

@@ -1,9 +1,8 @@
 //! Resets the offsets of a group to those that a preview has shown.
 
 use super::{Change, Done, Error, Work};
-use chronik_admin::group::reset;
-use chronik_admin::group::reset::{Position, Reset, Selection};
-use chronik_admin::offsets::Place;
+use chronik_admin::group::reset::{self, Position, Reset, Selection};
+use chronik_admin::offsets::OffsetSpec;
 use chronik_admin::plans::Remark;
 use chronik_admin::text::counted;
 use chronik_admin::values;
@@ -60,12 +59,12 @@ impl ResetGroup {
             parsed.ok_or_else(|| Error::Invalid(format!("{value} is no whole number from {least} on")))
         };
         Ok(match self.to.ok_or_else(|| Error::Invalid("Say where the group continues.".into()))? {
-            Target::Start => Position::At(Place::Earliest),
-            Target::End => Position::At(Place::Latest),
+            Target::Start => Position::At(OffsetSpec::Earliest),
+            Target::End => Position::At(OffsetSpec::Latest),
             Target::Time => {
-                Position::At(Place::Time(values::time(value, chronik_wire::now().0).map_err(Error::Invalid)?))
+                Position::At(OffsetSpec::Time(values::time(value, chronik_wire::now().0).map_err(Error::Invalid)?))
             }
-            Target::Offset => Position::At(Place::At(number(0)?)),
+            Target::Offset => Position::At(OffsetSpec::At(number(0)?)),
             Target::Back => Position::Shifted(-number(1)?),
             Target::Forward => Position::Shifted(number(1)?),
         })

@@ -251,7 +251,7 @@ impl ReturnLetter {
         // A letter without a time has -1.
         let is_later =
             |found: &Found| letter.value.is_none() && (0.0..found.timestamp_ms as f64).contains(&self.letter.timestamp);
-        let hindrance = match find(client, &topic, partition, offset) {
+        let blocker = match find(client, &topic, partition, offset) {
             Ok(Some(found)) if !is_letter_of(&letter, &found.content) => "Another record is at the original's offset",
             Ok(Some(found)) if found.is_append_time && is_later(&found) => {
                 "The record at the original's offset is later than the letter"
@@ -277,14 +277,13 @@ impl ReturnLetter {
         // A letter with only a key may be that of a record that was too large.
         if letter.value.is_none() {
             return Err(Error::Failed(format!(
-                "This letter cannot be returned. {hindrance}, and the letter has no copy of its value. Letters have copies if \
+                "This letter cannot be returned. {blocker}, and the letter has no copy of its value. Letters have copies if \
                  their group has errors.deadletterqueue.copy.record.enable=true."
             )));
         }
         letter.headers.retain(|(name, _)| !is_own_header(name));
-        let warnings = vec![format!(
-            "{hindrance}. The copy lacks the original's headers if a release before 0.6.0 has written it."
-        )];
+        let warnings =
+            vec![format!("{blocker}. The copy lacks the original's headers if a release before 0.6.0 has written it.")];
         Ok(Returned { content: letter, partition, is_original: false, warnings })
     }
 }

@@ -37,8 +37,8 @@ fn undo_ms(work: &Work, name: &str) -> Option<i64> {
     }
     let image = work.broker.metadata.image();
     let topic = image.topic(name)?;
-    let is_kept = !topic.internal && !topic.is_being_restored();
-    Some(if is_kept { topic.config.undo_ms } else { 0 })
+    let is_restorable = !topic.internal && !topic.is_being_restored();
+    Some(if is_restorable { topic.config.undo_ms } else { 0 })
 }
 
 /// Without a number, the broker's default applies.
@@ -190,7 +190,7 @@ impl Change for RestoreTopic {
             Err(why) => return Err(why.into()),
         };
         let plan = self.plan(client, other.is_some())?;
-        let replaces = other.filter(|_| plan.kept.is_topic());
+        let replaces = other.filter(|_| plan.soft_deleted.is_topic());
         plan.apply(client, true)?;
         let mut warnings: Vec<String> = plan.remarks.into_iter().map(Remark::into_text).collect();
         if replaces.is_some() {

@@ -116,14 +116,14 @@ impl Work {
     }
 
     /// The person, if it has this right on the cluster. The refusal names the right, which Kafka's does not.
-    pub fn require_on_cluster(&self, operation: Operation) -> Result<&Person, Error> {
+    pub(crate) fn require_on_cluster(&self, operation: Operation) -> Result<&Person, Error> {
         let person = self.person.as_ref().ok_or_else(|| Error::Denied("This needs a login at the console.".into()))?;
         person.require(&self.broker, operation, Resource::Cluster)?;
         Ok(person)
     }
 
     /// Fails unless the user has typed the name of what the change destroys.
-    pub fn check_typed(&self, name: &str) -> Result<(), Error> {
+    pub(crate) fn check_typed(&self, name: &str) -> Result<(), Error> {
         if self.typed_name.as_deref() == Some(name) {
             return Ok(());
         }

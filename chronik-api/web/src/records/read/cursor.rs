@@ -35,7 +35,7 @@ pub(super) struct Position {
 }
 
 impl Position {
-    pub fn without_epoch(partition: i32, offset: i64) -> Self {
+    pub(crate) fn without_epoch(partition: i32, offset: i64) -> Self {
         Self { partition, offset, epoch: NO_EPOCH }
     }
 
@@ -84,14 +84,14 @@ impl Cursor {
     }
 
     /// The index of a partition in `positions`.
-    pub(super) fn place(&self, partition: i32) -> Option<usize> {
+    pub(super) fn index(&self, partition: i32) -> Option<usize> {
         self.positions.iter().position(|position| position.partition == partition)
     }
 
     /// A copy that continues at another position of one partition.
-    pub(super) fn moved(&self, place: usize, offset: i64, epoch: i32) -> Self {
+    pub(super) fn moved(&self, index: usize, offset: i64, epoch: i32) -> Self {
         let mut moved = self.clone();
-        moved.positions[place] = Position { offset, epoch, ..self.positions[place] };
+        moved.positions[index] = Position { offset, epoch, ..self.positions[index] };
         moved
     }
 }

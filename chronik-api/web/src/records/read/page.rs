@@ -36,7 +36,7 @@ const ORDINARY_BATCH_BYTES: usize = 4 << 20;
 const LARGE_RECORD_REMEDY: &str = "Raise limits.memory_bytes, or use a Kafka client";
 /// How long a fetch waits for its memory budget, and how long it holds that budget without an answer. So a leader that
 /// hangs stops no other reader.
-const ROOM_WITHIN: Duration = Duration::from_millis(500);
+const BUDGET_WITHIN: Duration = Duration::from_millis(500);
 
 /// The memory of the node's pages. Writers have their own.
 #[derive(Clone)]
@@ -69,7 +69,7 @@ impl Memory {
     }
 
     /// The text of one record has at most this size, which `first` can hold.
-    pub fn text_bytes_max(&self) -> usize {
+    pub(crate) fn text_bytes_max(&self) -> usize {
         2 * self.record_bytes_max + SMALL_BYTES
     }
 
@@ -79,23 +79,23 @@ impl Memory {
 }
 
 /// The memory for the text of one fetch, and its size. A large fetch takes it first, so that not all readers fetch at once.
-pub type Room = Option<(MemoryPermit, usize)>;
+pub type TextBudget = Option<(MemoryPermit, usize)>;
 
-pub async fn wait_for_room(budget: &MemoryBudget, bytes: usize) -> Option<MemoryPermit> {
-    timeout(ROOM_WITHIN, budget.take(bytes)).await.ok()?
+pub(crate) async fn wait_for_budget(budget: &MemoryBudget, bytes: usize) -> Option<MemoryPermit> {
+    timeout(BUDGET_WITHIN, budget.take(bytes)).await.ok()?
 }
 
 /// Waits for the answer to a fetch. It keeps its memory budget only if that comes soon.
 pub async fn holding<T>(
-    room: Option<MemoryPermit>,
+    text_budget: Option<MemoryPermit>,
     mut answer: Pin<&mut impl Future<Output = T>>,
 ) -> (Option<MemoryPermit>, T) {
-    if room.is_some()
-        && let Ok(answered) = timeout(ROOM_WITHIN, answer.as_mut()).await
+    if text_budget.is_some()
+        && let Ok(answered) = timeout(BUDGET_WITHIN, answer.as_mut()).await
     {
-        return (room, answered);
+        return (text_budget, answered);
     }
-    drop(room);
+    drop(text_budget);
     (None, answer.await)
 }
 
@@ -186,18 +186,18 @@ impl Progress {
     pub fn add(
         &mut self,
         fetched: &[PartitionData],
-        room: Room,
+        text_budget: TextBudget,
         show: &mut Show,
         memory: &Memory,
     ) -> Result<(), Refusal> {
-        self.page.reserved_bytes += room.as_ref().map_or(0, |(_, bytes)| *bytes);
+        self.page.reserved_bytes += text_budget.as_ref().map_or(0, |(_, bytes)| *bytes);
         let mut served = BTreeSet::new();
         let mut result = Ok(());
         for data in fetched {
-            let Some(place) = self.cursor.place(data.partition_index) else { continue };
+            let Some(index) = self.cursor.index(data.partition_index) else { continue };
             let is_first = self.page.text.is_empty();
             if !self.page.is_full
-                && let Err(why) = self.add_partition(place, data, show, memory)
+                && let Err(why) = self.add_partition(index, data, show, memory)
             {
                 self.page.is_full = !self.page.text.is_empty();
                 if !self.page.is_full {
@@ -205,7 +205,7 @@ impl Progress {
                 }
             }
             let is_refused = data.error_code != 0 || data.diverging_epoch.end_offset >= 0;
-            let is_behind = is_refused || self.cursor.positions[place].offset < data.last_stable_offset;
+            let is_behind = is_refused || self.cursor.positions[index].offset < data.last_stable_offset;
             if is_behind {
                 self.behind.insert(data.partition_index)
             } else {
@@ -217,7 +217,7 @@ impl Progress {
             }
         }
         self.page.text.shrink_to_fit();
-        if let Some((mut permit, bytes)) = room {
+        if let Some((mut permit, bytes)) = text_budget {
             let spare = (SMALL_BYTES + self.page.reserved_bytes).saturating_sub(self.page.text.len()).min(bytes);
             self.page.reserved_bytes -= spare;
             permit.shrink_to(bytes - spare);
@@ -229,7 +229,7 @@ impl Progress {
 
     fn add_partition(
         &mut self,
-        place: usize,
+        index: usize,
         data: &PartitionData,
         show: &mut Show,
         memory: &Memory,
@@ -237,7 +237,7 @@ impl Progress {
         let reading = |offset| format!("Offset {offset} of partition {} cannot be read", data.partition_index);
         let mut aborted = Aborted::new(data.aborted_transactions.as_deref().unwrap_or_default());
         for batch in batches(data.records.as_ref()) {
-            let offset = self.cursor.positions[place].offset;
+            let offset = self.cursor.positions[index].offset;
             let batch = batch.map_err(|why| {
                 Refusal::new(code::KAFKA, format!("{}: {why}. Run chronik cluster scrub.", reading(offset)))
             })?;
@@ -248,10 +248,10 @@ impl Progress {
             }
             if !aborted.contains(&batch) && !batch.header.attributes.is_control() {
                 let unreadable = |why: &str, offset: i64, next: i64, cursor: &Cursor| {
-                    let remedy = format!("To skip to offset {next}, use from={}", cursor.moved(place, next, epoch));
+                    let remedy = format!("To skip to offset {next}, use from={}", cursor.moved(index, next, epoch));
                     Refusal::new(code::KAFKA, format!("{}: {why}. {remedy}", reading(offset)))
                 };
-                match self.add_batch(place, &batch, show, memory) {
+                match self.add_batch(index, &batch, show, memory) {
                     Ok(()) => {}
                     Err(Stop::Full) => {
                         self.page.is_full = true;
@@ -273,18 +273,18 @@ impl Progress {
                 }
             }
             // Compaction may have removed the last records of the batch.
-            self.cursor.positions[place] = Position { partition: data.partition_index, offset: next, epoch };
+            self.cursor.positions[index] = Position { partition: data.partition_index, offset: next, epoch };
         }
         Ok(())
     }
 
-    fn add_batch(&mut self, place: usize, batch: &Batch, show: &mut Show, memory: &Memory) -> Result<(), Stop> {
+    fn add_batch(&mut self, index: usize, batch: &Batch, show: &mut Show, memory: &Memory) -> Result<(), Stop> {
         let codec = batch.header.attributes.compression().ok_or("its compression is unknown")?;
         // `None` if the batch is larger. The cursor has passed the records that were added.
         let mut add_within = |bytes_max: usize| {
             with_decompressor(|decompressor| {
                 let mut input = decompressor.open(codec, &batch.records, bytes_max);
-                let added = self.add_records(place, batch, &mut input, show, memory);
+                let added = self.add_records(index, batch, &mut input, show, memory);
                 (!input.is_too_large()).then_some(added)
             })
         };
@@ -293,7 +293,7 @@ impl Progress {
             return added;
         }
         let limit = if may_keep_whole_batch { memory.batch_bytes_max } else { i32::MAX as usize };
-        let _turn = may_keep_whole_batch.then(|| memory.large_batch.lock().unwrap_or_else(PoisonError::into_inner));
+        let _guard = may_keep_whole_batch.then(|| memory.large_batch.lock().unwrap_or_else(PoisonError::into_inner));
         add_within(limit).unwrap_or_else(|| {
             Err(format!("its batch has more than {limit} bytes after decompression. {LARGE_RECORD_REMEDY}").into())
         })
@@ -301,7 +301,7 @@ impl Progress {
 
     fn add_records(
         &mut self,
-        place: usize,
+        index: usize,
         batch: &Batch,
         input: &mut impl BufRead,
         show: &mut Show,
@@ -314,7 +314,7 @@ impl Progress {
             if bytes > memory.record_bytes_max {
                 let (limit, offset) =
                     (memory.record_bytes_max, batch.header.base_offset.0.saturating_add(skip_record(input, bytes)?));
-                if offset < self.cursor.positions[place].offset {
+                if offset < self.cursor.positions[index].offset {
                     continue;
                 }
                 return Err(Stop::TooLarge(
@@ -330,13 +330,13 @@ impl Progress {
             record.resize(start + bytes, 0);
             input.read_exact(&mut record[start..])?;
             let stamped = stamped_records(&batch.header, &record).next().ok_or("a record is empty")??;
-            let position = self.cursor.positions[place];
+            let position = self.cursor.positions[index];
             if stamped.offset < position.offset {
                 continue;
             }
             let before = self.page.text.len();
             let offset = stamped.offset.saturating_add(1);
-            self.cursor.positions[place] = Position { offset, epoch: batch.header.leader_epoch.0, ..position };
+            self.cursor.positions[index] = Position { offset, epoch: batch.header.leader_epoch.0, ..position };
             let shown = self.frame(|text| show.record(text, memory.text_bytes_max(), position.partition, &stamped));
             drop(working);
             let shown = shown.map_err(|why| match why.kind() {
@@ -346,7 +346,7 @@ impl Progress {
                 _ => Stop::NotNow(why.to_string()),
             });
             if let Err(stop) = shown.and_then(|()| self.reserve(before, memory)) {
-                self.cursor.positions[place] = position;
+                self.cursor.positions[index] = position;
                 self.page.text.truncate(before);
                 return Err(stop);
             }
@@ -384,12 +384,12 @@ mod tests {
     const BYTES: usize = 1 << 20;
 
     #[tokio::test(start_paused = true)]
-    async fn a_fetch_without_an_answer_returns_its_room_and_nobody_waits_for_room_for_ever() {
+    async fn a_fetch_without_an_answer_returns_its_budget_and_nobody_waits_for_budget_for_ever() {
         let budget = MemoryBudget::new(BYTES);
-        let (kept, ()) = holding(budget.try_take(BYTES), pin!(sleep(ROOM_WITHIN / 2))).await;
-        assert!(kept.is_some() && wait_for_room(&budget, BYTES).await.is_none());
+        let (kept, ()) = holding(budget.try_take(BYTES), pin!(sleep(BUDGET_WITHIN / 2))).await;
+        assert!(kept.is_some() && wait_for_budget(&budget, BYTES).await.is_none());
         let late = pin!(async {
-            sleep(ROOM_WITHIN * 2).await;
+            sleep(BUDGET_WITHIN * 2).await;
             budget.try_take(BYTES).is_some()
         });
         let (kept, was_free) = holding(kept, late).await;

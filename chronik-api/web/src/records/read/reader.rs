@@ -4,7 +4,7 @@
 //! be read now does not stop the others.
 
 use super::cursor::{Cursor, NO_EPOCH, Position};
-use super::page::{Page, Progress, Room, SMALL_BYTES, holding, wait_for_room};
+use super::page::{Page, Progress, SMALL_BYTES, TextBudget, holding, wait_for_budget};
 use super::query::{Format, Query, Start};
 use super::shown::Show;
 use super::start::{self, OUT_OF_RANGE, count, deleted};
@@ -41,7 +41,7 @@ const STREAM_BYTES_MAX: usize = 1 << 20;
 struct Fetched {
     leader: NodeId,
     began: Instant,
-    room: Room,
+    text_budget: TextBudget,
     response: Result<FetchResponse, CallerError>,
 }
 
@@ -131,7 +131,7 @@ impl Reader {
 
     /// For a stream whose client has taken only `sent` bytes of a page: frees the memory of the fetches and of the later events,
     /// which are then read again. Returns the rest of the page, or `None` if there is no memory for it.
-    pub fn set_back(&mut self, mut page: Page, sent: usize) -> Option<Page> {
+    pub(crate) fn set_back(&mut self, mut page: Page, sent: usize) -> Option<Page> {
         self.release();
         if !page.holds_memory() {
             page.text.drain(..sent);
@@ -148,7 +148,7 @@ impl Reader {
     }
 
     /// Whether the reader began at the end of a partition without a leader. Another request would begin later in the others.
-    pub fn needs_its_cursor(&self) -> bool {
+    pub(crate) fn needs_its_cursor(&self) -> bool {
         self.query.from == Start::At(LATEST) && !self.progress.cursor.positions.iter().all(Position::has_offset)
     }
 
@@ -180,8 +180,8 @@ impl Reader {
         match starts {
             Ok(starts) => {
                 for start in starts.into_iter().filter(Position::has_offset) {
-                    if let Some(place) = self.progress.cursor.place(start.partition) {
-                        self.progress.cursor.positions[place] = start;
+                    if let Some(index) = self.progress.cursor.index(start.partition) {
+                        self.progress.cursor.positions[index] = start;
                     }
                 }
                 self.release();
@@ -263,7 +263,7 @@ impl Reader {
         let requests = self.requests.clone();
         let budget = self.records.readers.memory.further(*is_stream).clone();
         // Pages that hold memory would wait for each other.
-        let waits_for_room = *is_stream && page.text.is_empty();
+        let waits_for_budget = *is_stream && page.text.is_empty();
         Box::pin(async move {
             if not_before > Instant::now() {
                 sleep_until(not_before).await;
@@ -274,8 +274,8 @@ impl Reader {
             }
             let permit = if !wait.is_zero() {
                 None
-            } else if waits_for_room {
-                wait_for_room(&budget, bytes).await
+            } else if waits_for_budget {
+                wait_for_budget(&budget, bytes).await
             } else {
                 budget.try_take(bytes)
             };
@@ -291,18 +291,18 @@ impl Reader {
             let began = Instant::now();
             let answer = std::pin::pin!(requests.send(leader, &request, FETCH_VERSION, wait + ANSWER_WITHIN));
             let (permit, response) = holding(permit, answer).await;
-            Fetched { leader, began, room: permit.map(|permit| (permit, bytes)), response }
+            Fetched { leader, began, text_budget: permit.map(|permit| (permit, bytes)), response }
         })
     }
 
     /// Returns whether the cursor has moved.
-    async fn receive(&mut self, Fetched { leader, room, response, .. }: Fetched) -> Result<bool, Refusal> {
+    async fn receive(&mut self, Fetched { leader, text_budget, response, .. }: Fetched) -> Result<bool, Refusal> {
         self.records.check_login(&self.request).await?;
         let offsets = |cursor: &Cursor| cursor.positions.iter().map(|at| i128::from(at.offset)).sum::<i128>();
         let before = offsets(&self.progress.cursor);
         let has_records = !self.progress.page.text.is_empty();
         let result = match response {
-            Ok(response) => self.add(response, room).await,
+            Ok(response) => self.add(response, text_budget).await,
             Err(why) => {
                 self.progress.has_met_shortage |= matches!(why, CallerError::Busy(_));
                 let partitions = self.progress.cursor.positions.iter().map(|position| position.partition);
@@ -321,7 +321,7 @@ impl Reader {
         Ok(offsets(&self.progress.cursor) > before)
     }
 
-    async fn add(&mut self, response: FetchResponse, room: Room) -> Result<(), Refusal> {
+    async fn add(&mut self, response: FetchResponse, text_budget: TextBudget) -> Result<(), Refusal> {
         let fetched: Vec<PartitionData> = response.responses.into_iter().flat_map(|topic| topic.partitions).collect();
         if fetched.is_empty() && response.throttle_time_ms > 0 {
             return Err(
@@ -350,18 +350,18 @@ impl Reader {
         let mut show = Show::new(self.requests.clone(), topic, key_format, value_format);
         let Records { broker, readers, .. } = &*self.records;
         if fetched.iter().all(|data| data.records.as_ref().is_none_or(|records| records.is_empty())) {
-            return self.progress.add(&fetched, room, &mut show, &readers.memory);
+            return self.progress.add(&fetched, text_budget, &mut show, &readers.memory);
         }
-        let turns = if has_schemas { &readers.decodings } else { &readers.computations };
-        let Ok(Ok(turn)) = timeout(ANSWER_WITHIN, turns.clone().acquire_owned()).await else {
+        let permits = if has_schemas { &readers.decodings } else { &readers.computations };
+        let Ok(Ok(permit)) = timeout(ANSWER_WITHIN, permits.clone().acquire_owned()).await else {
             self.progress.has_met_shortage = true;
             return Err(Refusal::new(code::RETRY, "This node is busy with the records of other readers. Try again."));
         };
         let memory = readers.memory.clone();
         let mut progress = take(&mut self.progress);
         let add = move || {
-            let _turn = turn;
-            (progress.add(&fetched, room, &mut show, &memory), progress)
+            let _permit = permit;
+            (progress.add(&fetched, text_budget, &mut show, &memory), progress)
         };
         let result;
         (result, self.progress) = broker.runtime.blocking(add).await;
@@ -378,12 +378,12 @@ impl Reader {
     /// `fetched` is the whole answer, in which retention may have passed other partitions, too.
     async fn check_range(&mut self, data: &PartitionData, fetched: &[PartitionData]) -> Result<(), Refusal> {
         let partition = data.partition_index;
-        let Some(place) = self.progress.cursor.place(partition) else { return Ok(()) };
-        let position = self.progress.cursor.positions[place];
+        let Some(index) = self.progress.cursor.index(partition) else { return Ok(()) };
+        let position = self.progress.cursor.positions[index];
         let offset = position.offset;
         if data.diverging_epoch.end_offset >= offset {
             // The log lacks only the epoch, which can have had no records.
-            self.progress.cursor.positions[place].epoch = data.diverging_epoch.epoch;
+            self.progress.cursor.positions[index].epoch = data.diverging_epoch.epoch;
             return Ok(());
         }
         // A replica that has ceased to lead answers fetches, too. Only a leader answers the requests for an end.
@@ -402,7 +402,7 @@ impl Reader {
             Ordering::Less => format!("has lost the records from {} on, as after an unclean election", limit.offset),
         };
         let why = format!("The cursor is at offset {offset} of partition {partition}, but its log {what}.");
-        let mut next = self.progress.cursor.moved(place, limit.offset, limit.epoch);
+        let mut next = self.progress.cursor.moved(index, limit.offset, limit.epoch);
         for position in &mut next.positions {
             let data = fetched.iter().find(|data| data.partition_index == position.partition);
             if let Some(data) = data.filter(|data| position.offset < data.log_start_offset) {

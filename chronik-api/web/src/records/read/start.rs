@@ -92,7 +92,7 @@ pub async fn cursor(requests: &CallerRequests, topic: &Topic, query: &Query) -> 
     };
     let mut part = Cursor { is_whole, ..cursor.clone() };
     part.positions.retain(|position| chosen.binary_search(&position.partition).is_ok());
-    for added in chosen.into_iter().filter(|partition| cursor.place(*partition).is_none()) {
+    for added in chosen.into_iter().filter(|partition| cursor.index(*partition).is_none()) {
         if !cursor.is_whole {
             let why = format!("The cursor lacks partition {added}. Read that with a cursor of its own.");
             return Err(Refusal::new(code::BAD_REQUEST, why));

@@ -74,7 +74,7 @@ pub async fn partition(records: Arc<Records>, request: Request) -> Answer {
     records.json(show(named(&topic, &request.parameters[1])?).to_string().into())
 }
 
-pub async fn partition_offsets(records: Arc<Records>, request: Request) -> Answer {
+pub(crate) async fn partition_offsets(records: Arc<Records>, request: Request) -> Answer {
     let requests = records.caller(&request);
     let topic = Described::find(&requests, &request.parameters[0]).await?;
     let partition = named(&topic, &request.parameters[1])?.partition_index;
@@ -98,7 +98,7 @@ fn named<'a>(topic: &'a Described, index: &str) -> Result<&'a MetadataResponsePa
         .ok_or_else(|| no_partition(&topic.name, index, topic.partitions.len()))
 }
 
-pub fn no_partition(topic: &str, index: &str, count: usize) -> Refusal {
+pub(crate) fn no_partition(topic: &str, index: &str, count: usize) -> Refusal {
     Refusal::new(
         code::NO_PARTITION,
         format!("Topic {topic} has no partition {index:.20}. Use 0 to {}.", count.saturating_sub(1)),

@@ -25,13 +25,13 @@ struct Answer<'a> {
     error_code: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     message: Option<&'a str>,
-    offsets: Vec<Placed<'a>>,
+    offsets: Vec<RecordResult<'a>>,
     key_schema_id: Option<i32>,
     value_schema_id: Option<i32>,
 }
 
 #[derive(Clone, Default, Serialize)]
-struct Placed<'a> {
+struct RecordResult<'a> {
     partition: i32,
     offset: Option<i64>,
     error_code: Option<u32>,
@@ -46,7 +46,7 @@ pub fn of(
     schema_ids: [Option<i32>; 2],
     is_short: bool,
 ) -> (Vec<u8>, Option<&Refusal>) {
-    let mut offsets = vec![Placed::default(); records];
+    let mut offsets = vec![RecordResult::default(); records];
     let mut worst: Option<&Refusal> = None;
     for Outcome { partition, positions, fate } in outcomes {
         let (result, base_offset, refusal) = match fate {
@@ -61,14 +61,10 @@ pub fn of(
         for (position, delta) in positions.iter().zip(0..) {
             let offset = base_offset.map(|base| base + delta);
             let (error_code, error) = refusal.map(|refusal| (refusal.code, &*refusal.message)).unzip();
-            offsets[*position] = Placed { partition: *partition, offset, error_code, error, result };
+            offsets[*position] = RecordResult { partition: *partition, offset, error_code, error, result };
         }
     }
-    offsets
-        .iter_mut()
-        .filter(|placed| placed.error.is_some())
-        .skip(MESSAGES_MAX)
-        .for_each(|placed| placed.error = None);
+    offsets.iter_mut().filter(|entry| entry.error.is_some()).skip(MESSAGES_MAX).for_each(|entry| entry.error = None);
     if is_short && worst.is_none() {
         offsets.clear();
     }

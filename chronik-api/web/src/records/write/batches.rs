@@ -7,8 +7,8 @@ use crate::records::topic::Topic;
 use chronik_client::partitioner::partition_of_key;
 use chronik_core::batch::{Builder, HEADER_BYTES, RecordOut, TimestampType};
 use chronik_core::metadata::TopicConfig;
+use chronik_core::outlier::clock::Leeway;
 use chronik_core::time::Timestamp;
-use chronik_core::vitals::clock::Leeway;
 use chronik_runtime::memory_budget::{MemoryBudget, MemoryPermit};
 use std::collections::BTreeMap;
 
@@ -43,12 +43,12 @@ pub struct Destination<'a> {
     /// The partition in the path.
     pub partition: Option<i32>,
     /// For records without a key and a partition.
-    pub spare_partition: i32,
+    pub fallback_partition: i32,
     pub now: Timestamp,
     pub leeway: Leeway,
 }
 
-pub fn refuse_record(code: u32, position: usize, why: &str) -> Refusal {
+pub(crate) fn refuse_record(code: u32, position: usize, why: &str) -> Refusal {
     Refusal::new(code, format!("Nothing is stored, because of the record with index {position}: {why}."))
 }
 
@@ -97,7 +97,7 @@ impl Destination<'_> {
             }
             (Some(named), ..) | (_, Some(named), _) => self.topic.partition(named).map(|_| named),
             (_, _, Some(key)) => Ok(partition_of_key(key, self.topic.partitions.len().max(1) as i32)),
-            _ => Ok(self.spare_partition),
+            _ => Ok(self.fallback_partition),
         }
     }
 

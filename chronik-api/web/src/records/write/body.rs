@@ -36,7 +36,7 @@ pub enum Format {
 }
 
 /// In the order of [`FORMATS`].
-pub const MEDIA_TYPES: [&str; 6] = [
+pub(crate) const MEDIA_TYPES: [&str; 6] = [
     "application/vnd.kafka.json.v2+json",
     "application/vnd.kafka.binary.v2+json",
     "application/vnd.kafka.text.v2+json",
@@ -81,7 +81,7 @@ pub struct Written {
 pub fn parse(body: &Bytes, format: Format) -> Result<Written, Refusal> {
     const FIELDS: [&str; 5] = ["records", "key_schema", "key_schema_id", "value_schema", "value_schema_id"];
     let text = std::str::from_utf8(body).map_err(|why| broken(why.valid_up_to(), "this is not UTF-8"))?;
-    let at = body.len() - chronik_core::text::without_mark(body).len();
+    let at = body.len() - chronik_core::text::without_bom(body).len();
     let mut input = Input { body, text, at, format, elements: 0 };
     let mut written = Written::default();
     let [key, value] = &mut written.schemas;
@@ -155,8 +155,8 @@ impl<'b> Input<'b> {
         let mut values = serde_json::Deserializer::from_str(self.rest()).into_iter();
         let value = values.next().ok_or_else(|| broken(self.at, "it ends too early"))?.map_err(|why| {
             // The position in the message counts from the start of this value.
-            let place = format!(" at line {} column {}", why.line(), why.column());
-            let words = format!("{:.200}", why.to_string().trim_end_matches(&place));
+            let position = format!(" at line {} column {}", why.line(), why.column());
+            let words = format!("{:.200}", why.to_string().trim_end_matches(&position));
             if why.is_data() { invalid(self.at, words) } else { broken(self.at, words) }
         })?;
         self.at += values.byte_offset();

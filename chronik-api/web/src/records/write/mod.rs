@@ -201,12 +201,12 @@ async fn compute<T: Send + 'static>(records: &Records, is_long: bool, job: impl 
 
 async fn blocking<T: Send + 'static>(
     records: &Records,
-    turns: &Arc<Semaphore>,
+    permits: &Arc<Semaphore>,
     job: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     // The job keeps its permit if its client leaves.
-    let turn = turns.clone().acquire_owned().await;
-    records.broker.runtime.blocking(move || (job(), drop(turn)).0).await
+    let permit = permits.clone().acquire_owned().await;
+    records.broker.runtime.blocking(move || (job(), drop(permit)).0).await
 }
 
 impl Write {
@@ -229,7 +229,7 @@ impl Write {
     }
 
     /// The partition for records without a key: the next one that has a leader.
-    fn spare_partition(&self) -> i32 {
+    fn fallback_partition(&self) -> i32 {
         let partitions = &self.topic.partitions;
         let led = || partitions.iter().filter(|partition| partition.leader_id >= 0);
         let turn = self.records.writers.requests.fetch_add(1, Ordering::Relaxed);
@@ -239,7 +239,7 @@ impl Write {
     }
 
     async fn store(self, written: Written, encoding: Encoding) -> Result<Answered, Refusal> {
-        let (partition, spare_partition) = (self.partition()?, self.spare_partition());
+        let (partition, fallback_partition) = (self.partition()?, self.fallback_partition());
         let Self { records, request, requests, topic, mut memory } = self;
         let config = records.broker.metadata.image().topic(&topic.name).map(|known| known.config.clone());
         let config = config.ok_or_else(|| Refusal::new(code::RETRY, "The topic was deleted just now. Try again."))?;
@@ -268,7 +268,7 @@ impl Write {
             });
             let (now, leeway) = service.broker.runtime.now_with_leeway();
             let destination =
-                Destination { topic: &topic, config: &config, partition, spare_partition, now: now.wall, leeway };
+                Destination { topic: &topic, config: &config, partition, fallback_partition, now: now.wall, leeway };
             let batches =
                 destination.batches(encoded, body_bytes, service.broker.config.http_body_bytes(), &service.memory)?;
             Ok::<_, Refusal>((topic, batches))

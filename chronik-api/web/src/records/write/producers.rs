@@ -44,17 +44,17 @@ struct Producer {
 pub type Leaders = BTreeSet<Option<NodeId>>;
 
 /// The permits of the requests to the same leaders, and their part of the reserve.
-type OwnTurns = [Arc<Semaphore>; 2];
+type OwnPermits = [Arc<Semaphore>; 2];
 
 /// A request's right to use a producer.
-type Turn<'p> = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>, SemaphorePermit<'p>);
+type ProducerPermit<'p> = (OwnedSemaphorePermit, Option<OwnedSemaphorePermit>, SemaphorePermit<'p>);
 
 pub struct Producers {
     shared: Semaphore,
     /// For one leader, and for several.
     reserves: [Semaphore; 2],
     /// For the leaders of the present requests. The lock is held to find an entry.
-    turns_of_leaders: Mutex<HashMap<Leaders, OwnTurns>>,
+    permits_of_leaders: Mutex<HashMap<Leaders, OwnPermits>>,
     repeating: Semaphore,
     /// The last one is used first, so a node with few requests needs few ids. The lock is held to take or add one.
     idle: Mutex<Vec<Producer>>,
@@ -65,7 +65,7 @@ impl Default for Producers {
         Self {
             shared: Semaphore::new(SHARED_MAX),
             reserves: [RESERVE_MAX; 2].map(Semaphore::new),
-            turns_of_leaders: Mutex::default(),
+            permits_of_leaders: Mutex::default(),
             repeating: Semaphore::new(REPEATING_MAX),
             idle: Mutex::default(),
         }
@@ -80,16 +80,16 @@ pub struct Lease<'p> {
     is_fenced: bool,
     pool: &'p Producers,
     repeating: Option<SemaphorePermit<'p>>,
-    _turn: Turn<'p>,
+    _permit: ProducerPermit<'p>,
 }
 
 impl Producers {
-    async fn turn(&self, leaders: Leaders) -> Option<Turn<'_>> {
+    async fn permit(&self, leaders: Leaders) -> Option<ProducerPermit<'_>> {
         let reserve = &self.reserves[usize::from(leaders.len() > 1)];
         let [own, own_reserve] = {
-            let mut all = lock(&self.turns_of_leaders);
+            let mut all = lock(&self.permits_of_leaders);
             if !all.contains_key(&leaders) {
-                all.retain(|_, [turns, _]| Arc::strong_count(turns) > 1);
+                all.retain(|_, [permits, _]| Arc::strong_count(permits) > 1);
             }
             let new = || [OF_LEADERS_MAX, RESERVE_OF_LEADERS_MAX].map(|count| Arc::new(Semaphore::new(count)));
             all.entry(leaders).or_insert_with(new).clone()
@@ -104,8 +104,13 @@ impl Producers {
     }
 
     /// `topic` is for errors.
-    pub async fn lease(&self, requests: &CallerRequests, topic: &str, leaders: Leaders) -> Result<Lease<'_>, Refusal> {
-        let Ok(Some(turn)) = tokio::time::timeout(PRODUCER_WITHIN, self.turn(leaders)).await else {
+    pub(crate) async fn lease(
+        &self,
+        requests: &CallerRequests,
+        topic: &str,
+        leaders: Leaders,
+    ) -> Result<Lease<'_>, Refusal> {
+        let Ok(Some(permit)) = tokio::time::timeout(PRODUCER_WITHIN, self.permit(leaders)).await else {
             let why = format!(
                 "Nothing is stored: at least {OF_LEADERS_MAX} other writes of this node wait for their leaders."
             );
@@ -123,7 +128,7 @@ impl Producers {
                 Producer { id: ProducerId(given.producer_id), epoch: given.producer_epoch, sequences: HashMap::new() }
             }
         };
-        Ok(Lease { producer, unconfirmed: 0, is_fenced: false, pool: self, repeating: None, _turn: turn })
+        Ok(Lease { producer, unconfirmed: 0, is_fenced: false, pool: self, repeating: None, _permit: permit })
     }
 }
 
@@ -175,15 +180,15 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn leaders_that_hang_leave_turns_for_the_others() {
+    fn leaders_that_hang_leave_permits_for_the_others() {
         let producers = Producers::default();
-        let turn =
-            |leaders: &[i32]| producers.turn(leaders.iter().map(|id| Some(NodeId(*id))).collect()).now_or_never();
+        let permit =
+            |leaders: &[i32]| producers.permit(leaders.iter().map(|id| Some(NodeId(*id))).collect()).now_or_never();
         let with_hung: [&[i32]; 6] = [&[1], &[2], &[1, 2], &[1, 3], &[2, 3], &[1, 2, 3]];
-        let held = Vec::from_iter(with_hung.iter().flat_map(|leaders| (0..200).filter_map(|_| turn(leaders))));
+        let held = Vec::from_iter(with_hung.iter().flat_map(|leaders| (0..200).filter_map(|_| permit(leaders))));
         assert_eq!(held.len(), SHARED_MAX + 4 * RESERVE_OF_LEADERS_MAX);
-        assert!(turn(&[3]).is_some() && turn(&[3, 4]).is_some() && turn(&[1]).is_none());
-        let _more = Vec::from_iter((5..50).flat_map(|other| (0..10).filter_map(move |_| turn(&[1, other]))));
-        assert!(turn(&[3]).is_some());
+        assert!(permit(&[3]).is_some() && permit(&[3, 4]).is_some() && permit(&[1]).is_none());
+        let _more = Vec::from_iter((5..50).flat_map(|other| (0..10).filter_map(move |_| permit(&[1, other]))));
+        assert!(permit(&[3]).is_some());
     }
 }

@@ -170,11 +170,11 @@ impl<'a> Sending<'a> {
             (partitions, requests.send(leader, &request, PRODUCE_VERSION, ANSWER_WITHIN).await)
         });
         for (partitions, answer) in join_all(sent).await {
-            self.note(partitions, answer);
+            self.record_answer(partitions, answer);
         }
     }
 
-    fn note(&mut self, partitions: Vec<i32>, answer: Result<ProduceResponse, CallerError>) {
+    fn record_answer(&mut self, partitions: Vec<i32>, answer: Result<ProduceResponse, CallerError>) {
         let responses = match answer {
             Ok(response) => response.responses.into_iter().flat_map(|topic| topic.partition_responses),
             Err(why) => {

@@ -6,7 +6,7 @@ use chronik_config::Rebalance;
 use chronik_core::disks::DiskState;
 use chronik_core::metadata::log_comparison::ComparisonRecord;
 use chronik_core::metadata::records::PartitionRecord;
-use chronik_replicas::engines::notes::DISKS;
+use chronik_replicas::engines::state_files::DISKS;
 use chronik_replicas::partitions::disks::Refusal;
 use chronik_runtime::lock;
 use std::fs;
@@ -303,7 +303,7 @@ async fn a_full_disk_gives_up_only_replicas_that_another_node_has_in_sync() {
     for (replicas, reported) in [(vec![2, 1], vec![LOG]), (vec![1], Vec::new())] {
         let (cluster, node) = running(&replicas).await;
         let table = &node.replicas.partitions;
-        let refuse = |id| table.engines().note_refusal(id, table.runtime().monotonic());
+        let refuse = |id| table.engines().record_refusal(id, table.runtime().monotonic());
         assert!(!refuse(LOG), "the other disk has room");
         assert_eq!(table.offline_or_full(&cluster.image), reported);
         assert!(node.disk("a").is_full && !node.disk("b").is_full && node.offline().is_empty());
@@ -364,16 +364,16 @@ async fn a_drain_continues_after_a_restart_and_moves_deleted_topics() {
     node.disks.drain(&cluster.path("a"), true).await.expect("there is another");
     node.stop().await;
     let deletion = controller::delete_topics(&cluster.image, &[controller::TopicRef { name: None, id: TOPIC }]);
-    cluster.apply(controller::keep_deleted_topics(&cluster.image, deletion, Timestamp(1)).records);
+    cluster.apply(controller::soft_delete_topics(&cluster.image, deletion, Timestamp(1)).records);
     let node = cluster.start_on(BOTH).await;
-    assert!(node.replicas.partitions.kept.contains(LOG));
+    assert!(node.replicas.partitions.soft_deleted.contains(LOG));
     node.until("it is drained", |node| node.disk("a").left_to_drain == 0).await;
     assert_eq!(cluster.holders(LOG), ["b"]);
     node.disks.forget(&cluster.path("a"), false).await.expect("it is empty");
     node.stop().await;
     fs::remove_dir_all(cluster.path("a")).expect("unmounted");
     let node = cluster.start_on(BOTH).await;
-    assert_eq!((node.disk("a").state, node.disk("b").kept), (DiskState::Unused, 2));
+    assert_eq!((node.disk("a").state, node.disk("b").soft_deleted), (DiskState::Unused, 2));
     node.stop().await;
     let log = cluster.engine("b/logs").open(LOG, OPTIONS).await.expect("opened");
     assert_eq!(log.state().end, Offset(1));

@@ -55,7 +55,7 @@ async fn a_move_from_a_full_disk_that_is_interrupted_at_any_write_loses_nothing(
 }
 
 #[tokio::test]
-async fn a_log_whose_sync_waits_for_room_leaves_its_disk() {
+async fn a_log_whose_sync_waits_for_space_leaves_its_disk() {
     let (mut cluster, node) = running(&[1]).await;
     fill_a(&cluster, &node);
     *lock(&node.mounts[0].own.held_syncs) = Some(Vec::new());

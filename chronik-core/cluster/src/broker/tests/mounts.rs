@@ -3,7 +3,7 @@
 use super::*;
 use chronik_config::{Config, Millis, Rebalance};
 use chronik_replicas::engines::disks::{Directory, Folder, IDENTITY_FILE, Setup};
-use chronik_replicas::engines::notes::Notes;
+use chronik_replicas::engines::state_files::StateFiles;
 use chronik_replicas::partitions::disks::{DiskReport, Disks};
 use chronik_replicas::partitions::table::reopening;
 use chronik_runtime::{TaskHandle, lock};
@@ -142,9 +142,9 @@ impl Folder for Logs {
 
 /// The state files of the data directory. The list of the disks is among the writes that [`Failures::writes_left`]
 /// counts. Writes wait while the directory has a file named `hangs`, and create the file `waits`.
-struct NoteFolder(PathBuf, Arc<Failures>);
+struct StateFileFolder(PathBuf, Arc<Failures>);
 
-impl Notes for NoteFolder {
+impl StateFiles for StateFileFolder {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         fs::read(self.0.join(name))
     }
@@ -154,7 +154,7 @@ impl Notes for NoteFolder {
             fs::write(self.0.join("waits"), "")?;
             std::thread::sleep(Duration::from_millis(5));
         }
-        if name == chronik_replicas::engines::notes::DISKS && self.1.has_ended::<()>().is_some() {
+        if name == chronik_replicas::engines::state_files::DISKS && self.1.has_ended::<()>().is_some() {
             return Err(io::Error::other("the process has ended"));
         }
         fs::write(self.0.join(name), content)
@@ -208,7 +208,7 @@ impl Cluster {
         };
         let mounts = Vec::from_iter(disks.iter().filter(|disk| **disk != "data").map(mount).map(Arc::new));
         let mut engines = Engines::only("segment", engine(config.node.data_dir.join("logs"), &self.failures)?);
-        engines.notes = Some(Arc::new(NoteFolder(config.node.data_dir.clone(), self.failures.clone())));
+        engines.state_files = Some(Arc::new(StateFileFolder(config.node.data_dir.clone(), self.failures.clone())));
         if Path::new(&self.path("cold")).exists() {
             let cold = self.engine("cold");
             engines.set_found("cold", cold.list().await.expect("listed"));

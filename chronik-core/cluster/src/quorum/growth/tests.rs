@@ -51,8 +51,8 @@ impl Directory {
         SingleLog::read(&*self.logs, ClusterDefaults::default()).await.expect("read").expect("it has run")
     }
 
-    async fn place(&self) -> MetadataPlace {
-        MetadataPlace::of(Some(&self.single().await), Stored::read(&*self.raft).await.expect("read"))
+    async fn location(&self) -> MetadataLocation {
+        MetadataLocation::of(Some(&self.single().await), Stored::read(&*self.raft).await.expect("read"))
     }
 
     /// Grows with at most this many writes. Returns whether it has finished.
@@ -71,7 +71,7 @@ impl Directory {
 
     /// Checks that the node continues this image, and that no single broker does.
     async fn has_grown_from(&self, image: &Image) {
-        assert_eq!(self.place().await, MetadataPlace::Grown);
+        assert_eq!(self.location().await, MetadataLocation::Grown);
         assert!(matches!(self.run_alone("fork").await, Err(OpenError::Moved)));
         let (_, start) = self.open_node().await;
         assert_eq!(Some(start.directory_id), image.broker(NODE).map(|broker| broker.directory_id));
@@ -95,11 +95,11 @@ async fn a_growth_that_stops_after_any_writes_loses_nothing_and_leaves_one_histo
         let mut image = directory.run_alone("first").await.expect("it runs");
         for (attempt, writes) in stops.into_iter().chain([WRITES_MAX]).enumerate() {
             let has_finished = directory.grow(writes).await;
-            let place = directory.place().await;
-            if !seen.contains(&(has_finished, place)) {
-                seen.push((has_finished, place));
+            let location = directory.location().await;
+            if !seen.contains(&(has_finished, location)) {
+                seen.push((has_finished, location));
             }
-            if place == MetadataPlace::Grown {
+            if location == MetadataLocation::Grown {
                 break;
             }
             image = directory.run_alone(&format!("after-{attempt}")).await.expect("it still runs alone");
@@ -107,8 +107,8 @@ async fn a_growth_that_stops_after_any_writes_loses_nothing_and_leaves_one_histo
         }
         directory.has_grown_from(&image).await;
     }
-    let alone = |is_copied| (false, MetadataPlace::Alone { is_copied });
-    let expected = [alone(false), alone(true), (false, MetadataPlace::Grown), (true, MetadataPlace::Grown)];
+    let alone = |is_copied| (false, MetadataLocation::Alone { is_copied });
+    let expected = [alone(false), alone(true), (false, MetadataLocation::Grown), (true, MetadataLocation::Grown)];
     assert!(seen.len() == expected.len() && expected.iter().all(|it| seen.contains(it)), "{seen:?}");
 }
 
@@ -117,17 +117,17 @@ async fn the_state_of_a_cluster_that_has_run_is_never_taken_for_a_copy() {
     let directory = Directory::new(&Runtime::tokio(Clock::start()).expect("a thread"));
     let end = directory.run_alone("first").await.expect("it runs").position().next;
     assert!(directory.grow(WRITES_MAX).await);
-    let without_raft = MetadataPlace::of(Some(&directory.single().await), Stored::default());
-    assert_eq!(without_raft, MetadataPlace::GrownAndLost);
+    let without_raft = MetadataLocation::of(Some(&directory.single().await), Stored::default());
+    assert_eq!(without_raft, MetadataLocation::GrownAndLost);
 
     let how = OpenOptions { mode: OpenMode::Existing, segment_bytes: 1 << 20 };
     let old = directory.logs.open(METADATA_LOG, how).await.expect("it opens");
     Pending::start(|done| old.truncate_suffix(end, done)).await.expect("its last record is removed");
-    assert_eq!(directory.place().await, MetadataPlace::Alone { is_copied: true });
+    assert_eq!(directory.location().await, MetadataLocation::Alone { is_copied: true });
     let hard_state = Some(HardState { term: FIRST_TERM + 1, ..HardState::default() });
     let election = Persist { number: 1, hard_state, snapshot: None, truncate_from: None, entries: Vec::new() };
     directory.open_node().await.0.persist(&election, directory.runtime.wall()).await.expect("written");
-    assert_eq!(directory.place().await, MetadataPlace::Grown);
+    assert_eq!(directory.location().await, MetadataLocation::Grown);
 }
 
 #[tokio::test]

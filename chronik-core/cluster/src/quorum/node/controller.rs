@@ -10,13 +10,13 @@ use super::copies::Unstarted;
 use super::migration::Migration;
 use super::moves::MoveRounds;
 use super::reply::Reply;
-use super::{Node, NodeError, place};
+use super::{Node, NodeError, offset_and_epoch};
 use crate::quorum::proposal_batch::ProposalBatch;
 use chronik_core::ids::{NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::{self, Compared, Comparisons, Decision, FirstStart, LeaderReturn, Liveness};
-use chronik_core::metadata::obstacles::Obstacles;
-use chronik_core::metadata::raft::{Input, Mark, RaftError, RaftId, Role};
+use chronik_core::metadata::demotion_reasons::DemotionReasons;
+use chronik_core::metadata::raft::{EntryId, Input, RaftError, RaftId, Role};
 use chronik_core::metadata::records::{Facts, Record};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::time::Monotonic;
@@ -42,7 +42,7 @@ pub(super) struct ControllerState {
     /// The image after all decisions, including uncommitted ones.
     pub(super) image: Image,
     /// Decisions whose entries have not been applied yet, in log order.
-    waiting: VecDeque<(Mark, Decided)>,
+    waiting: VecDeque<(EntryId, Decided)>,
     pub(super) commits: QueuedCommits,
     liveness: Liveness,
     leader_return: LeaderReturn,
@@ -68,7 +68,7 @@ impl Node {
     /// Completes the proposals of the entry at `at`, and of earlier entries that can no longer be committed.
     pub(super) fn complete_proposals(
         &mut self,
-        at: Mark,
+        at: EntryId,
         outcome: &chronik_core::metadata::Entry,
         answers: &mut Decided,
     ) {
@@ -105,18 +105,18 @@ impl Node {
             if let Some(observer) = &self.observer {
                 observer.controller_began(role.term);
             }
-            let obstacles = self.controller_client.obstacles();
+            let demotion_reasons = self.controller_client.demotion_reasons();
             let mut image = Image::clone(&self.image);
-            image.set_obstacles(obstacles.clone());
+            image.set_demotion_reasons(demotion_reasons.clone());
             self.controller = Some(ControllerState {
                 term: role.term,
                 since: now,
                 members_since: BTreeMap::new(),
                 image,
-                hands_over: !obstacles.is_empty(),
+                hands_over: !demotion_reasons.is_empty(),
                 waiting: VecDeque::new(),
                 commits: QueuedCommits::default(),
-                liveness: Liveness::new(now, self.session, &self.image, silent, obstacles.clone()),
+                liveness: Liveness::new(now, self.session, &self.image, silent, demotion_reasons.clone()),
                 leader_return: LeaderReturn::new(self.leader_return_delay),
                 comparisons: Comparisons::new(self.log_comparison_timeout),
                 has_resigned: false,
@@ -182,9 +182,9 @@ impl Node {
             return self.run_effects();
         }
         let verdict = state.liveness.verdict(now, &state.image);
-        if state.liveness.obstacles() != state.image.obstacles() {
-            log_obstacles(state.image.obstacles(), state.liveness.obstacles());
-            state.image.set_obstacles(state.liveness.obstacles().clone());
+        if state.liveness.demotion_reasons() != state.image.demotion_reasons() {
+            log_demotion_reasons(state.image.demotion_reasons(), state.liveness.demotion_reasons());
+            state.image.set_demotion_reasons(state.liveness.demotion_reasons().clone());
             state.hands_over = true;
             state.moves.wake();
         }
@@ -206,7 +206,7 @@ impl Node {
             self.propose_records("leaders with the best logs", decision.records);
         }
         // A large entry may not reach the successor, which then could not take over.
-        let is_leaving = self.hand_over_if_hindered();
+        let is_leaving = self.hand_over_if_demoted();
         if let Some(state) = self.controller.as_mut().filter(|state| state.hands_over && !is_leaving) {
             let records = controller::hand_over_leaders(&state.image, controller::LEADER_MOVES_PER_ROUND).records;
             // Later changes of a partition take the demotion reasons into account by themselves.
@@ -249,19 +249,19 @@ impl Node {
         }
     }
 
-    fn next_entry(&self) -> Mark {
-        Mark { index: self.raft.last_index() + 1, term: self.raft.role().term }
+    fn next_entry(&self) -> EntryId {
+        EntryId { index: self.raft.last_index() + 1, term: self.raft.role().term }
     }
 
     /// An empty batch for the next entry. `None` on other nodes than the controller.
     pub(super) fn new_batch(&self) -> Option<ProposalBatch> {
         let state = self.controller.as_ref()?;
-        Some(ProposalBatch::new(&state.image, place(self.next_entry()), self.entry_bytes_max()))
+        Some(ProposalBatch::new(&state.image, offset_and_epoch(self.next_entry()), self.entry_bytes_max()))
     }
 
     /// Proposes the batch as the next entry.
     pub(super) fn write_batch(&mut self, batch: ProposalBatch) {
-        let Mark { index, term } = self.next_entry();
+        let EntryId { index, term } = self.next_entry();
         let Some(state) = &mut self.controller else { return };
         let ProposalBatch { image, records, decided, .. } = batch;
         if records.is_empty() {
@@ -277,7 +277,7 @@ impl Node {
             self.raft.handle(self.runtime.monotonic(), Input::Propose { number, data });
             let outcome = self.outcome(number);
             match (outcome, &mut self.controller) {
-                (Ok(at), Some(state)) if at == (Mark { index, term }) => {
+                (Ok(at), Some(state)) if at == (EntryId { index, term }) => {
                     state.image = image;
                     state.waiting.push_back((at, decided));
                 }
@@ -295,7 +295,7 @@ impl Node {
     }
 
     /// Returns Raft's result for a proposal, which is available immediately. Other effects are carried out in order.
-    pub(super) fn outcome(&mut self, number: u64) -> Result<Mark, RaftError> {
+    pub(super) fn outcome(&mut self, number: u64) -> Result<EntryId, RaftError> {
         // After an error the node ends, and carries out no further effects.
         if let Err(why) = self.run_effects() {
             self.failed = Some(why);
@@ -348,7 +348,7 @@ impl Node {
             | Request::ShortenedLogs { .. }
             | Request::LeadersLack(_)
             | Request::GiveUpLogs(_)
-            | Request::OfferSpares(_) => {
+            | Request::OfferStaleCopies(_) => {
                 let proposal = self.proposal(from, request, reply);
                 self.propose(proposal);
             }
@@ -456,11 +456,11 @@ fn log_comparisons(Compared { partitions, absent }: &Compared) {
     }
 }
 
-fn log_obstacles(before: &Obstacles, now: &Obstacles) {
-    for (node, obstacles) in &now.brokers {
+fn log_demotion_reasons(before: &DemotionReasons, now: &DemotionReasons) {
+    for (node, demotion_reasons) in &now.brokers {
         let known = before.brokers.get(node);
-        for (obstacle, text) in obstacles {
-            if known.is_none_or(|known| !known.contains_key(obstacle)) {
+        for (reason, text) in demotion_reasons {
+            if known.is_none_or(|known| !known.contains_key(reason)) {
                 tracing::warn!(
                     node = node.0,
                     "node {node} should not lead partitions: {text}; in-sync replicas on other nodes take over"

@@ -1,6 +1,6 @@
 //! The members of the metadata's Raft group and their addresses.
 
-use super::{Node, place};
+use super::{Node, offset_and_epoch};
 use crate::quorum::network::RaftNetwork;
 use bytes::Bytes;
 use chronik_core::ids::NodeId;
@@ -52,9 +52,9 @@ impl AddressProbes {
         }
     }
 
-    fn answers(&mut self, now: Monotonic, newcomer: RaftId) -> Option<Answers> {
+    fn answers(&mut self, now: Monotonic, joiner: RaftId) -> Option<Answers> {
         self.results.retain(|_, (_, at)| now.0.saturating_sub(at.0) < PROBE_RESULT_LIFETIME);
-        self.results.get(&newcomer).map(|(answers, _)| *answers)
+        self.results.get(&joiner).map(|(answers, _)| *answers)
     }
 }
 
@@ -164,7 +164,7 @@ impl Node {
             Ok(at) => {
                 // The next decisions get indexes after this entry.
                 if let Some(state) = &mut self.controller {
-                    let (next, epoch) = place(at);
+                    let (next, epoch) = offset_and_epoch(at);
                     let image = std::mem::replace(&mut state.image, Image::empty(self.defaults.clone()));
                     state.image = image.at(Position { next: next + 1, epoch });
                 }
@@ -282,7 +282,7 @@ impl Node {
         let known = known.map(|member| Peer { node: member.node(), address: member.address().to_owned() });
         let peers = known.chain(self.configured.iter().cloned()).filter(|peer| peer.node != own);
         self.transport.set_peers(peers.collect());
-        self.transport.set_places(self.raft.places());
+        self.transport.set_member_directories(self.raft.member_directories());
     }
 }
 
@@ -295,7 +295,7 @@ async fn probe_address(
     let answers = match transport.identify_node(&at).await {
         Some((node, directory)) if node == former.node() && directory == *former.directory_id() => Answers::Former,
         Some((node, directory)) if node == former.node() && directory == *requested.member.directory_id() => {
-            Answers::Newcomer
+            Answers::Joiner
         }
         _ => Answers::Nobody,
     };

@@ -76,7 +76,7 @@ impl Node {
             },
             ASK_TO_JOIN => self.handle_join_request(from, number, &body),
             ASK_REGISTRATION => self.handle_registration_request(from, number),
-            ASK_VITALS => self.handle_vitals_request(from, number, &body),
+            ASK_VITALS => self.handle_health_sample_request(from, number, &body),
             // A request of a later release. It is not answered, and the sender falls back to an older request.
             _ => {}
         }
@@ -102,7 +102,7 @@ impl Node {
             }
             ASK_CONTROLLER => self.controller_client.deliver(number, body),
             ASK_REGISTRATION => self.handle_registration_answer(from, &body),
-            ASK_VITALS => self.handle_vitals_answer(from, number, &body),
+            ASK_VITALS => self.handle_health_sample_answer(from, number, &body),
             ASK_TO_JOIN if body.first() == Some(&ASK_THE_LEADER) => self.handle_leader_address(&body[1..]),
             // Earlier releases may refuse without a reason.
             ASK_TO_JOIN if self.joining && body.len() > 1 => {

@@ -58,9 +58,9 @@ impl Node {
     pub(super) fn move_replicas(&mut self) {
         let now = self.now();
         let Some(state) = &mut self.controller else { return };
-        let (position, rooms) = (state.image.position(), self.controller_client.rooms());
-        if state.image.rooms().is_none_or(|known| !Arc::ptr_eq(known, &rooms)) {
-            state.image.set_rooms(rooms);
+        let (position, cluster_space) = (state.image.position(), self.controller_client.cluster_space());
+        if state.image.cluster_space().is_none_or(|known| !Arc::ptr_eq(known, &cluster_space)) {
+            state.image.set_cluster_space(cluster_space);
             state.moves.wake();
         }
         if now < state.moves.not_before || state.moves.idle_at == Some(position) {

@@ -10,7 +10,7 @@ use chronik_config::Config;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::ClusterDefaults;
 use chronik_core::metadata::controller::Heartbeat;
-use chronik_core::metadata::raft::{Member, Members, Places, Recovered};
+use chronik_core::metadata::raft::{Member, MemberDirectories, Members, Recovered};
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::raft_transport::{Event, Message, Peer, RaftNetwork, RaftTransport, Replaced};
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
@@ -57,7 +57,7 @@ impl RaftNetwork for Unconnected {
         None
     }
 
-    fn set_places(&self, _: Places) {}
+    fn set_member_directories(&self, _: MemberDirectories) {}
 
     fn cluster_id(&self) -> String {
         String::new()

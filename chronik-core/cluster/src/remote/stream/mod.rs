@@ -52,7 +52,7 @@ pub struct StoreChannel {
     /// Set by [`Self::start`], before the first session. The keys need the cluster's id, which a new node does not know earlier.
     started: OnceLock<(Weak<Remote>, Objects)>,
     /// By the last byte of a topic's id: whether such a topic has used the store in this process.
-    marks: [AtomicBool; 256],
+    store_flags: [AtomicBool; 256],
     outbox: Mutex<Outbox>,
     inbox: Mutex<reading::Inbox>,
     /// For what this node reads, and for the messages behind it.
@@ -83,7 +83,7 @@ impl StoreChannel {
             link,
             request_max: REQUEST_MAX.min(lag_max / 5),
             started: OnceLock::new(),
-            marks: [const { AtomicBool::new(false) }; 256],
+            store_flags: [const { AtomicBool::new(false) }; 256],
             inbox: Mutex::default(),
             reading: Memory::new(settings.memory_bytes),
             failures: Count::default(),
@@ -109,17 +109,17 @@ impl StoreChannel {
         self.started.get().map(|(_, objects)| objects).ok_or(RemoteError::NoStore)
     }
 
-    fn mark(&self, topic: TopicId) -> &AtomicBool {
-        &self.marks[usize::from(topic.0[15])]
+    fn store_flag(&self, topic: TopicId) -> &AtomicBool {
+        &self.store_flags[usize::from(topic.0[15])]
     }
 
-    fn is_marked(&self, log: LogId) -> bool {
-        self.mark(log.topic).load(Ordering::Acquire)
+    fn may_use_store(&self, log: LogId) -> bool {
+        self.store_flag(log.topic).load(Ordering::Acquire)
     }
 
     fn set_topic(&self, topic: TopicId, uses_store: bool) {
         if uses_store {
-            self.mark(topic).store(true, Ordering::Release);
+            self.store_flag(topic).store(true, Ordering::Release);
         }
         lock(&self.outbox).set_topic(topic, uses_store);
     }
@@ -189,7 +189,7 @@ impl StoreChannel {
 
 impl ReplicationChannel for StoreChannel {
     fn send(&self, to: NodeId, log: LogId, message: Message) {
-        if self.is_marked(log) {
+        if self.may_use_store(log) {
             self.offer((log, to), message, None);
         } else {
             self.link.send(to, log, message);
@@ -197,7 +197,7 @@ impl ReplicationChannel for StoreChannel {
     }
 
     fn send_with_permit(&self, to: NodeId, log: LogId, message: Message, permit: Permit) {
-        if self.is_marked(log) {
+        if self.may_use_store(log) {
             self.offer((log, to), message, Some(permit));
         } else {
             self.link.send_with_permit(to, log, message, permit);
@@ -213,7 +213,7 @@ impl ReplicationChannel for StoreChannel {
     }
 
     fn is_via_store(&self, to: NodeId, log: LogId) -> bool {
-        self.is_marked(log) && lock(&self.outbox).applies_to((log, to))
+        self.may_use_store(log) && lock(&self.outbox).applies_to((log, to))
     }
 
     fn intercept(&self, event: Event) -> Option<Event> {
@@ -223,7 +223,9 @@ impl ReplicationChannel for StoreChannel {
                 None
             }
             // The metadata of this node may not have the configuration yet.
-            Event::Message { from, log, message } if matches!(message, Message::Stored(_)) || self.is_marked(log) => {
+            Event::Message { from, log, message }
+                if matches!(message, Message::Stored(_)) || self.may_use_store(log) =>
+            {
                 let message = self.receive((log, from), message)?;
                 Some(Event::Message { from, log, message })
             }

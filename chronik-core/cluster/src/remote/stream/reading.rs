@@ -72,7 +72,7 @@ impl StoreChannel {
         let mut at_once = None;
         let (waiting, bytes) = match message {
             Message::Stored(stored) => {
-                self.mark(stream.0.topic).store(true, Ordering::Release);
+                self.store_flag(stream.0.topic).store(true, Ordering::Release);
                 let read = me.read_for(&mut inbox, stream, &stored);
                 (Waiting::Stored(stored, read), 0)
             }
@@ -153,7 +153,7 @@ impl StoreChannel {
         let Span { range, digest } = span;
         let began = self.runtime.monotonic();
         let bytes = self.in_time("read", async { self.objects()?.get(key, Some(range)).await }).await?;
-        let slow = lock(&self.read_times).note("read", bytes.len() as u64, self.time_since(began));
+        let slow = lock(&self.read_times).record("read", bytes.len() as u64, self.time_since(began));
         if let Some(why) = slow {
             // These records are still used.
             self.tell_leader(stream, &why);

@@ -7,7 +7,7 @@ use super::{StoreChannel, TASK, sha256};
 use crate::remote::{Remote, RemoteError};
 use chronik_core::remote::owner::{NotOwner, Verdict};
 use chronik_core::remote::store::Listing;
-use chronik_core::remote::stream::layout::{self, Places};
+use chronik_core::remote::stream::layout::{self, StreamPositions};
 use chronik_core::remote::stream::outbox::{Opened, Sealed};
 use chronik_core::remote::stream::{self, FOLDER, StreamId};
 use chronik_core::replication::{Message, ObjectId, Permit};
@@ -47,7 +47,7 @@ impl StoreChannel {
         if let Err(why) = &written {
             self.failed(None, why);
         }
-        lock(&self.outbox).written(self.runtime.monotonic(), number, written.ok().map(|places| (id, places)));
+        lock(&self.outbox).written(self.runtime.monotonic(), number, written.ok().map(|positions| (id, positions)));
 
         self.runtime.sleep(self.request_max * KEPT_FOR_REQUESTS).await;
         // A failed write may have taken effect.
@@ -59,8 +59,8 @@ impl StoreChannel {
         }
     }
 
-    async fn write(&self, key: &str, Sealed { streams, mut memory }: Sealed) -> Result<Places, String> {
-        let (content, places) = self.runtime.blocking(move || layout::pack(&streams, sha256)).await;
+    async fn write(&self, key: &str, Sealed { streams, mut memory }: Sealed) -> Result<StreamPositions, String> {
+        let (content, positions) = self.runtime.blocking(move || layout::pack(&streams, sha256)).await;
         memory.resize(content.len() as u64);
         let (bytes, began) = (content.len() as u64, self.runtime.monotonic());
         let put = async {
@@ -68,10 +68,10 @@ impl StoreChannel {
             self.objects()?.put(key, content).await
         };
         self.in_time("write", put).await?;
-        if let Some(slow) = lock(&self.write_times).note("write", bytes, self.time_since(began)) {
+        if let Some(slow) = lock(&self.write_times).record("write", bytes, self.time_since(began)) {
             return Err(slow);
         }
-        Ok(places)
+        Ok(positions)
     }
 
     pub(super) async fn delete(&self, keys: &[String]) -> Result<(), RemoteError> {

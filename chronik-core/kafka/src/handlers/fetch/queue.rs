@@ -103,7 +103,7 @@ impl<'a> Queue<'a> {
             self.entries.push_back(Entry { readable, started, outcome });
             return;
         }
-        let Some(range) = self.range_in_turn(&readable) else {
+        let Some(range) = self.range_in_order(&readable) else {
             outcome.available = readable.limit;
             return;
         };
@@ -116,7 +116,7 @@ impl<'a> Queue<'a> {
             outcome.available = readable.limit;
             return;
         };
-        self.read_in_turn(readable, range, permit, outcome);
+        self.read_in_order(readable, range, permit, outcome);
         // Only a read that waits is a reason to read ahead.
         if let Some(Entry { started: Some(Started { state: State::Read(..), .. }), .. }) = self.entries.front() {
             self.complete_first().await;
@@ -124,7 +124,7 @@ impl<'a> Queue<'a> {
     }
 
     /// Stores records that are returned at once, without moving them through an [`Entry`]. All other reads get one.
-    fn read_in_turn(&mut self, readable: Readable, range: ReadRange, permit: MemoryPermit, outcome: &'a mut Outcome) {
+    fn read_in_order(&mut self, readable: Readable, range: ReadRange, permit: MemoryPermit, outcome: &'a mut Outcome) {
         match reading::begin_for(self.call, &readable.partition, range, self.parameters.read_committed) {
             Begun::Now(Ok(Some((chunk, aborted)))) if self.may_send(&chunk) => {
                 self.sent_bytes += chunk.bytes.len();
@@ -144,13 +144,13 @@ impl<'a> Queue<'a> {
     }
 
     /// The range to read after all earlier partitions. `None` if the partition is left for the next fetch.
-    fn range_in_turn(&self, readable: &Readable) -> Option<ReadRange> {
-        let room = self.parameters.max_bytes.saturating_sub(self.sent_bytes);
+    fn range_in_order(&self, readable: &Readable) -> Option<ReadRange> {
+        let budget = self.parameters.max_bytes.saturating_sub(self.sent_bytes);
         let min_one = self.sent_bytes == 0;
-        if room == 0 && !min_one || self.skipped_bytes > SKIPPED_BYTES_MAX {
+        if budget == 0 && !min_one || self.skipped_bytes > SKIPPED_BYTES_MAX {
             return None;
         }
-        Some(ReadRange { from: readable.from, upto: readable.upto, max_bytes: readable.limit.min(room), min_one })
+        Some(ReadRange { from: readable.from, upto: readable.upto, max_bytes: readable.limit.min(budget), min_one })
     }
 
     /// `None` if there is no memory.
@@ -195,7 +195,7 @@ impl<'a> Queue<'a> {
 
     async fn complete_first(&mut self) {
         let Some(mut entry) = self.entries.pop_front() else { return };
-        let range = self.range_in_turn(&entry.readable);
+        let range = self.range_in_order(&entry.readable);
         if let Some(outdated) = entry.started.take_if(|started| Some(started.range) != range) {
             outdated.discard().await;
         }

@@ -37,7 +37,7 @@ pub(super) struct Reads {
 }
 
 struct Read {
-    turn: u64,
+    rank: u64,
     target: Target,
     /// `None` if the partition must be read.
     outcome: Option<Outcome>,
@@ -46,13 +46,13 @@ struct Read {
 }
 
 impl Read {
-    fn new(turn: u64, target: Target) -> Self {
-        Self { turn, target, outcome: None, unwatched: None }
+    fn new(rank: u64, target: Target) -> Self {
+        Self { rank, target, outcome: None, unwatched: None }
     }
 
     fn watch(&mut self, watch: &Arc<Watch>) {
         if let Some((replica, seen)) = self.unwatched.take() {
-            replica.watchers.watch(watch, self.turn, seen);
+            replica.watchers.watch(watch, self.rank, seen);
             // It may have been closed between its look-up and the read, and would never change again.
             if replica.is_closed() {
                 replica.wake_watchers();
@@ -125,7 +125,7 @@ impl Reads {
     fn new(partitions: Partitions) -> Self {
         match partitions {
             Partitions::Named(targets) => {
-                let reads = (0..).zip(targets).map(|(turn, target)| Read::new(turn, target)).collect();
+                let reads = (0..).zip(targets).map(|(rank, target)| Read::new(rank, target)).collect();
                 Self { session: None, watch: Arc::default(), reads }
             }
             Partitions::InSession(own) => {
@@ -140,7 +140,7 @@ impl Reads {
         let reads = &mut self.reads;
         let Some(own) = &self.session else {
             // Without a session, the numbers in the fetch order are the indexes.
-            self.watch.take().into_iter().for_each(|turn| reads[turn as usize].outcome = None);
+            self.watch.take().into_iter().for_each(|rank| reads[rank as usize].outcome = None);
             if new_view.is_some() {
                 reads.iter_mut().for_each(|read| read.outcome = None);
             }
@@ -157,17 +157,17 @@ impl Reads {
             Vec::new()
         };
         if new_view.is_some() {
-            *reads = session.due().map(|(turn, target)| Read::new(turn, target.clone())).collect();
+            *reads = session.due().map(|(rank, target)| Read::new(rank, target.clone())).collect();
         } else if !changed.is_empty() {
             let known = reads.len();
-            for turn in changed {
-                match reads[..known].binary_search_by_key(&turn, |read| read.turn) {
-                    Ok(place) => reads[place].outcome = None,
-                    Err(_) => reads.extend(session.target(turn).map(|target| Read::new(turn, target.clone()))),
+            for rank in changed {
+                match reads[..known].binary_search_by_key(&rank, |read| read.rank) {
+                    Ok(index) => reads[index].outcome = None,
+                    Err(_) => reads.extend(session.target(rank).map(|target| Read::new(rank, target.clone()))),
                 }
             }
-            reads.sort_by_key(|read| read.turn);
-            reads.dedup_by_key(|read| read.turn);
+            reads.sort_by_key(|read| read.rank);
+            reads.dedup_by_key(|read| read.rank);
         }
         is_latest && session.partitions() > 0
     }
@@ -203,7 +203,7 @@ impl Reads {
     }
 
     /// Ends a fetch whose response has no partitions. Returns its session id.
-    pub fn finish_empty(self, call: &Call) -> i32 {
+    pub(crate) fn finish_empty(self, call: &Call) -> i32 {
         let fetch = |own: InSession| Fetch { session_id: own.id, incremental: own.incremental, targets: Vec::new() };
         self.session.map_or(0, |own| call.broker.sessions.finish_empty(&fetch(own)))
     }
@@ -217,12 +217,12 @@ impl Reads {
                 let Some(outcome) = &read.outcome else { return false };
                 let (Outcome { high_watermark, log_start, is_idle, .. }, must_send) = (outcome, outcome.must_send());
                 let result = PartitionResult { high_watermark: *high_watermark, log_start: *log_start, must_send };
-                let has_changed = session.note_result(read.turn, result);
+                let has_changed = session.record_result(read.rank, result);
                 if is_latest && must_send {
-                    session.end_turn(read.turn);
+                    session.move_to_end(read.rank);
                 } else if is_latest && *is_idle && !reads_all {
                     read.watch(&self.watch);
-                    session.set_idle(read.turn);
+                    session.set_idle(read.rank);
                 }
                 has_changed || !own.incremental
             });

@@ -82,7 +82,7 @@ pub fn has_batches(entries: &[Entry]) -> bool {
 }
 
 /// Appends and writes the batches that [`super::append`] has left, in their order.
-pub async fn append_when_room(
+pub(crate) async fn append_when_room(
     call: &Call,
     transaction: Option<&Transaction>,
     entries: &mut [Entry],
@@ -97,7 +97,7 @@ pub async fn append_when_room(
 }
 
 /// The batch is refused if its engine is still busy at the end of the wait.
-pub async fn append_and_write(
+pub(crate) async fn append_and_write(
     call: &Call,
     transaction: Option<&Transaction>,
     partition: &Arc<Partition>,

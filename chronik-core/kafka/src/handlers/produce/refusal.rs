@@ -13,13 +13,18 @@ use std::fmt::Display;
 
 /// Records that a batch was not appended, and returns its error.
 pub fn refused(broker: &Broker, partition: &Partition, header: &Header, error: PartitionError) -> PartitionError {
-    first_batches::note_refused(broker, partition, header, error.code);
+    first_batches::record_refused(broker, partition, header, error.code);
     error
 }
 
 /// Like [`refused`], for an error of the partition's leader.
 #[cold]
-pub fn refused_by_leader(broker: &Broker, partition: &Partition, header: &Header, why: AppendError) -> PartitionError {
+pub(crate) fn refused_by_leader(
+    broker: &Broker,
+    partition: &Partition,
+    header: &Header,
+    why: AppendError,
+) -> PartitionError {
     let AppendError::Leader(leader::Refused::Producer(why)) = why else {
         return refused(broker, partition, header, why.into());
     };
@@ -34,7 +39,7 @@ pub fn refused_by_leader(broker: &Broker, partition: &Partition, header: &Header
 /// Refuses a transactional duplicate if another broker may lead the partition. This log may then lack the marker of the original's
 /// transaction, and the batch may have the records of the next one.
 #[inline]
-pub fn check_duplicate(
+pub(crate) fn check_duplicate(
     broker: &Broker,
     partition: &Partition,
     header: &Header,

@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::sync::oneshot::error::TryRecvError;
 
 /// A request with acks=0 has no response. The client learns of an error by a closed connection.
-pub fn close_on_error(entries: &[Entry]) -> Result<(), Close> {
+pub(crate) fn close_on_error(entries: &[Entry]) -> Result<(), Close> {
     let failed = entries.iter().find_map(|entry| match &entry.slot {
         Slot::Done(Err(refusal)) => Some((entry, refusal)),
         _ => None,
@@ -30,7 +30,7 @@ pub fn close_on_error(entries: &[Entry]) -> Result<(), Close> {
 }
 
 /// Collects the completed acknowledgements. Returns true if none is pending.
-pub fn take_acks(entries: &mut [Entry]) -> bool {
+pub(crate) fn take_acks(entries: &mut [Entry]) -> bool {
     let mut all = true;
     for entry in entries {
         let Slot::Done(outcome) = &mut entry.slot else { continue };
@@ -55,7 +55,7 @@ impl From<Abandoned> for PartitionError {
     }
 }
 
-pub async fn answer_when_stored(
+pub(crate) async fn answer_when_stored(
     names: Names,
     mut entries: Vec<Entry>,
     timeout: Duration,
@@ -150,7 +150,7 @@ fn record_error((batch_index, words): (i32, String)) -> BatchIndexAndErrorMessag
     BatchIndexAndErrorMessage { batch_index, batch_index_error_message: Some(words.into()) }
 }
 
-pub fn refuse_all(request: &ProduceRequest, code: ErrorCode) -> ProduceResponse {
+pub(crate) fn refuse_all(request: &ProduceRequest, code: ErrorCode) -> ProduceResponse {
     let topic = |data: &TopicProduceData| TopicProduceResponse {
         name: data.name.clone(),
         topic_id: data.topic_id,

@@ -20,7 +20,7 @@ use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{ErrorCode, Str};
 use chronik_replicas::partitions::Partition;
 use chronik_replicas::partitions::partition::AppendOptions;
-use chronik_replicas::partitions::partition::turns::{Turn, TurnError};
+use chronik_replicas::partitions::partition::append_queue::{AppendPermit, PermitError};
 use futures_util::future::{join, join_all};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ const ABORTABLE_SINCE: i16 = 11;
 pub struct Waiting {
     partition: Arc<Partition>,
     batch: CheckedBatch,
-    turn: Turn,
+    permit: AppendPermit,
 }
 
 impl Waiting {
@@ -87,7 +87,7 @@ impl Transaction {
     /// Refuses a batch from a connection that its client has given up. With V2, the epoch shows the batch's transaction.
     ///
     /// The refusal is not recorded for later batches: it must not delay those of the client's new connection.
-    pub fn check_connection(&self, header: &Header, call: &Call) -> Result<(), PartitionError> {
+    pub(crate) fn check_connection(&self, header: &Header, call: &Call) -> Result<(), PartitionError> {
         let producer = Identity { producer: header.producer_id, epoch: header.producer_epoch };
         let may_be_late = header.attributes.is_transactional() && !self.enlists();
         if may_be_late && late_requests::is_late(call, Kind::Produce, &self.id, producer) {
@@ -98,7 +98,7 @@ impl Transaction {
     }
 
     /// Applies [`Transaction::check_connection`] to the batches of a request. Returns whether it has refused any.
-    pub fn refuse_late(&self, entries: &mut [Entry], call: &Call) -> bool {
+    pub(crate) fn refuse_late(&self, entries: &mut [Entry], call: &Call) -> bool {
         let mut has_refused = false;
         for entry in entries {
             if let Some(Err(error)) = header(entry).map(|header| self.check_connection(header, call)) {
@@ -110,7 +110,7 @@ impl Transaction {
     }
 
     /// Determines which batches must wait. Requests must call this in their order.
-    pub fn line_up(&self, entries: Vec<Entry>) -> Vec<Entry> {
+    pub(crate) fn line_up(&self, entries: Vec<Entry>) -> Vec<Entry> {
         let line_up = |slot| match slot {
             Slot::Ready(partition, batch) if batch.header().attributes.is_transactional() => {
                 let header = batch.header();
@@ -120,8 +120,8 @@ impl Transaction {
                     sequence: header.base_sequence,
                     enlists: self.enlists(),
                 };
-                match partition.turn(unverified) {
-                    Some(turn) => Slot::Waiting(Box::new(Waiting { partition, batch, turn })),
+                match partition.permit(unverified) {
+                    Some(permit) => Slot::Waiting(Box::new(Waiting { partition, batch, permit })),
                     None => Slot::Ready(partition, batch),
                 }
             }
@@ -134,12 +134,13 @@ impl Transaction {
     ///
     /// A batch that follows an earlier one of its partition waits alone, and then mostly needs no confirmation. If the others
     /// waited for it, two requests could wait for each other.
-    pub async fn append_waiting(&self, mut entries: Vec<Entry>, acks: Acks, call: &Call) -> Vec<Entry> {
+    pub(crate) async fn append_waiting(&self, mut entries: Vec<Entry>, acks: Acks, call: &Call) -> Vec<Entry> {
         let (mut together, mut alone, mut producer) = (Vec::new(), Vec::new(), None);
         for Entry { slot, .. } in &mut entries {
             match std::mem::replace(slot, Slot::Done(Err(PartitionError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)))) {
                 Slot::Waiting(waiting)
-                    if waiting.turn.is_first() && *producer.get_or_insert(waiting.producer()) == waiting.producer() =>
+                    if waiting.permit.is_first()
+                        && *producer.get_or_insert(waiting.producer()) == waiting.producer() =>
                 {
                     together.push((slot, *waiting));
                 }
@@ -156,7 +157,7 @@ impl Transaction {
         let mut unconfirmed = Vec::with_capacity(batches.len());
         let wait = self.busy_wait(call);
         for (slot, mut waiting) in batches {
-            match waiting.turn.begin() {
+            match waiting.permit.begin() {
                 Ok(true) => unconfirmed.push((slot, waiting)),
                 other => *slot = self.append(waiting, other.map(|_| None), acks, wait, call).await,
             }
@@ -167,7 +168,7 @@ impl Transaction {
         let outcomes = call.broker.transactions.adder().confirm(&asked).await;
         let wait = self.busy_wait(call);
         for ((slot, mut waiting), outcome) in unconfirmed.into_iter().zip(outcomes) {
-            let verified = waiting.turn.conclude(outcome);
+            let verified = waiting.permit.conclude(outcome);
             *slot = self.append(waiting, verified, acks, wait, call).await;
         }
     }
@@ -175,7 +176,7 @@ impl Transaction {
     async fn append_alone(&self, slot: &mut Slot, mut waiting: Waiting, acks: Acks, call: &Call) {
         let (producer, partition) = (waiting.producer(), &waiting.partition);
         let confirm = || call.broker.transactions.adder().confirm_one(self.asked(producer, vec![partition.clone()]));
-        let verified = waiting.turn.ready(confirm).await;
+        let verified = waiting.permit.ready(confirm).await;
         *slot = self.append(waiting, verified, acks, self.busy_wait(call), call).await;
     }
 
@@ -191,24 +192,24 @@ impl Transaction {
     async fn append(
         &self,
         waiting: Waiting,
-        verified: Result<Option<VerificationToken>, TurnError>,
+        verified: Result<Option<VerificationToken>, PermitError>,
         acks: Acks,
         wait: Wait,
         call: &Call,
     ) -> Slot {
-        let Waiting { partition, batch, turn } = waiting;
+        let Waiting { partition, batch, permit } = waiting;
         let refuse = |error| Slot::Done(Err(refused(&call.broker, &partition, batch.header(), error)));
         let verified = match verified {
             Ok(verified) => verified,
-            Err(TurnError::Append(why)) => {
+            Err(PermitError::Append(why)) => {
                 return Slot::Done(Err(refused_by_leader(&call.broker, &partition, batch.header(), why)));
             }
-            Err(TurnError::NotVerified(code)) => return refuse(self.refusal(code)),
+            Err(PermitError::NotVerified(code)) => return refuse(self.refusal(code)),
         };
         let options = AppendOptions { verified, ..acks.into() };
         let stored = busy::append_and_write(call, Some(self), &partition, &batch, options, wait).await;
         // The producer's next batch can be appended now.
-        drop(turn);
+        drop(permit);
         Slot::Done(stored)
     }
 

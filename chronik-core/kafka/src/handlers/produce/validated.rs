@@ -12,9 +12,9 @@ use crate::validation::{self, Questions, Scan, Sources, Verdict};
 use bytes::Bytes;
 use chronik_core::batch::{CheckedBatch, Header, Rejection, Validation};
 use chronik_core::metadata::topic_config::SchemaRules;
+use chronik_core::outlier::clock::Leeway;
 use chronik_core::partition::leader::Acks;
 use chronik_core::time::Now;
-use chronik_core::vitals::clock::Leeway;
 use chronik_proto_kafka::ErrorCode;
 use chronik_replicas::partitions::Partition;
 use std::sync::Arc;
@@ -195,9 +195,9 @@ fn conclude(
     };
     // A retry of a stored batch must succeed, even if its schema was deleted since.
     let header = *batch.header();
-    if let Some((placed, ack)) = partition.find_duplicate(batch, acks, call.broker.runtime.now())? {
-        check_duplicate(&call.broker, &partition, &header, placed.found)?;
-        return Ok(Slot::Done(Ok(Stored::new(&partition, &header, placed, ack))));
+    if let Some((info, ack)) = partition.find_duplicate(batch, acks, call.broker.runtime.now())? {
+        check_duplicate(&call.broker, &partition, &header, info.found)?;
+        return Ok(Slot::Done(Ok(Stored::new(&partition, &header, info, ack))));
     }
     validation::report(call, &partition, scan);
     Err(error)

@@ -232,7 +232,7 @@ impl TestBroker {
         let frame = encode_request(request, version, 7, Some("test")).concat().split_off(4);
         let encoded = match dispatcher.dispatch(frame.into()).expect("it is dispatched") {
             Answer::Ready(encoded) => encoded,
-            Answer::Later(working) | Answer::InTurn(working) | Answer::Exclusive(working) => {
+            Answer::Later(working) | Answer::InOrder(working) | Answer::Exclusive(working) => {
                 working.await.expect("it is served").expect("an answer")
             }
             Answer::Nothing => panic!("{} has no answer", R::NAME),

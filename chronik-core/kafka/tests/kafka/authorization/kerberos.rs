@@ -113,7 +113,7 @@ impl Client {
     async fn send(&mut self, frame: &[u8]) -> Result<Option<Vec<u8>>, Close> {
         let encoded = match self.0.dispatch(Bytes::copy_from_slice(frame))? {
             Answer::Ready(encoded) => Some(encoded),
-            Answer::Later(working) | Answer::InTurn(working) | Answer::Exclusive(working) => working.await?,
+            Answer::Later(working) | Answer::InOrder(working) | Answer::Exclusive(working) => working.await?,
             Answer::Nothing => None,
         };
         Ok(encoded.map(|encoded| in_memory(encoded).expect("no file").concat().split_off(4)))

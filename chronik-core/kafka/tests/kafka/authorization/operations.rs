@@ -39,7 +39,7 @@ fn undo(command: Command) -> Undo {
 
 pub fn rows() -> Vec<Row> {
     let (id, topic) = (TopicId([7; 16]), || "t".to_owned());
-    let (done, invalid, not_kept) = (ErrorCode::NONE, ErrorCode::INVALID_REQUEST, ErrorCode::RESOURCE_NOT_FOUND);
+    let (done, invalid, not_restorable) = (ErrorCode::NONE, ErrorCode::INVALID_REQUEST, ErrorCode::RESOURCE_NOT_FOUND);
     let replace = Restore { replaces: true, allows_loss: false };
     vec![
         needing(&[(AlterConfigs, T)], CompactTopic { topic: topic() }, invalid),
@@ -48,11 +48,11 @@ pub fn rows() -> Vec<Row> {
         needing(&[(DescribeConfigs, T)], DescribeSecondLogs { topic: topic() }, done),
         needing(&[], IsController {}, done),
         needing(&[], ListKept {}, done),
-        needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, Restore::default())), not_kept),
-        needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, replace)), not_kept),
-        on_cluster(&[Create, Delete], undo(Command::Restore(id, Restore::default())), not_kept),
+        needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, Restore::default())), not_restorable),
+        needing(&[(Create, T), (Delete, T)], undo(Command::Restore(id, replace)), not_restorable),
+        on_cluster(&[Create, Delete], undo(Command::Restore(id, Restore::default())), not_restorable),
         on_cluster(&[Delete], undo(Command::EraseRecords(id)), done),
-        needing(&[(AlterConfigs, T)], undo(Command::RestoreRecords(id)), not_kept),
+        needing(&[(AlterConfigs, T)], undo(Command::RestoreRecords(id)), not_restorable),
         needing(&[(Delete, T)], undo(Command::Erase(id)), done),
         needing(&[(ClusterAction, Cluster)], undo(Command::Hide(id, Vec::new())), done),
         needing(&[(ClusterAction, Cluster)], undo(Command::StoreOutcomes(id, Default::default(), Vec::new())), done),

@@ -57,7 +57,7 @@ fn abort(checkpoint: &mut Checkpoint, producers: Range<i64>) {
     for producer_id in producers.map(ProducerId) {
         for (header, marker) in batches {
             let base_offset = checkpoint.upto;
-            checkpoint.producers.note(&Header { base_offset, producer_id, ..header }, marker, now, base_offset);
+            checkpoint.producers.record(&Header { base_offset, producer_id, ..header }, marker, now, base_offset);
             (checkpoint.upto, checkpoint.high_watermark) = (base_offset + 1, base_offset + 1);
         }
     }
@@ -124,7 +124,7 @@ async fn parts_whose_head_was_not_stored_do_not_accumulate() {
 }
 
 #[tokio::test]
-async fn parts_that_wait_for_room_block_neither_retention_nor_a_deletion() {
+async fn parts_that_wait_for_space_block_neither_retention_nor_a_deletion() {
     let (disk, options, mut checkpoint) = (SimDisk::with_holes(), SegmentOptions::default(), with_producers(3_000));
     let threads = Arc::new(ThreadPools::new(options.read_threads, options.sync.threads));
     let node = Node::with(SegmentEngine::over(Arc::new(disk.clone()), threads, options).expect("it starts")).await;

@@ -7,7 +7,7 @@ use super::state::{Disk, State, is_among};
 use crate::engines::logs::{Found, Unsynced};
 use crate::engines::{Engines, LogError};
 use chronik_core::causes::with_causes;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::fitness::{Fitness, Lack};
 use chronik_core::disks::identity::Verdict;
 use chronik_core::disks::{DATA_DIRECTORY, Number};
@@ -18,7 +18,7 @@ use chronik_runtime::lock;
 use std::io;
 
 /// Whether a write has failed for lack of bytes or inodes, on the device or in a quota.
-fn is_lack_of_room(why: &io::Error) -> bool {
+fn is_lack_of_space(why: &io::Error) -> bool {
     matches!(why.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
@@ -27,7 +27,7 @@ fn is_caused_by_disk(error: &LogError) -> bool {
     match error {
         LogError::Engine(EngineError::Full) => true,
         LogError::Engine(EngineError::Io { source, .. }) => {
-            source.get().downcast_ref::<io::Error>().is_none_or(|why| is_lack_of_room(why) || !is_shortage(why))
+            source.get().downcast_ref::<io::Error>().is_none_or(|why| is_lack_of_space(why) || !is_shortage(why))
         }
         _ => false,
     }
@@ -35,7 +35,7 @@ fn is_caused_by_disk(error: &LogError) -> bool {
 
 impl Disk {
     /// Records what a test of a further disk has found. `counter` is the one that it has stored.
-    pub(super) fn note_test(
+    pub(super) fn record_test_result(
         &mut self,
         counter: &io::Result<u64>,
         usage: Usage,
@@ -45,7 +45,7 @@ impl Disk {
         self.stored_counter = self.stored_counter.max(counter.as_ref().ok().copied());
         self.usage = usage;
         self.fitness.measured(self.device(), reserved_bytes, inodes);
-        self.fitness.tested(!counter.as_ref().is_err_and(is_lack_of_room));
+        self.fitness.tested(!counter.as_ref().is_err_and(is_lack_of_space));
     }
 }
 
@@ -60,7 +60,7 @@ impl State {
         } else if !self.is_online(number) {
             "it is offline".to_owned()
         } else {
-            disk.fitness.lasting_lack().or(disk.room.is_full().then_some(Lack::Room))?.to_string()
+            disk.fitness.lasting_lack().or(disk.space.is_full().then_some(Lack::Space))?.to_string()
         };
         Some(format!("{}: {why}", self.path(number)?))
     }
@@ -77,7 +77,7 @@ impl Engines {
     /// Runs a test write to the data directory, and records what it shows. It may block.
     pub fn test_data_directory(&self, reserved_bytes: u64, test: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let outcome = test();
-        self.with_fitness(DATA_DIRECTORY, |fitness| fitness.tested(!outcome.as_ref().is_err_and(is_lack_of_room)));
+        self.with_fitness(DATA_DIRECTORY, |fitness| fitness.tested(!outcome.as_ref().is_err_and(is_lack_of_space)));
         if self.disks.is_none() {
             let device = self.device(BUILT_IN);
             let free_inodes = self.metadata.free_inodes();
@@ -89,13 +89,13 @@ impl Engines {
     /// Opens a log that may have to be created, and records whether its disk could do that.
     pub(in crate::engines) async fn create_in(
         &self,
-        place: &Place,
+        location: &LogLocation,
         id: LogId,
         options: OpenOptions,
         unsynced: Unsynced,
     ) -> Result<Found, LogError> {
-        let created = self.open_marked(place, id, options, unsynced).await;
-        let Some((number, runtime)) = place.disk().zip(self.runtime.get()) else { return created };
+        let created = self.open_with_role(location, id, options, unsynced).await;
+        let Some((number, runtime)) = location.disk().zip(self.runtime.get()) else { return created };
         let now = runtime.monotonic();
         self.with_fitness(number, |fitness| match &created {
             Ok(_) => fitness.created(),
@@ -106,7 +106,7 @@ impl Engines {
     }
 
     /// Whether a creation that has failed in this location should be repeated at once on another disk.
-    pub(super) fn has_better_disk(&self, id: LogId, failed: &Place) -> bool {
+    pub(super) fn has_better_disk(&self, id: LogId, failed: &LogLocation) -> bool {
         let cordoned = self.cordoned();
         let Some((state, number)) = self.disk_state().zip(failed.disk()) else { return false };
         let has_failed = |number| state.disks.get(&number).is_some_and(|disk| disk.fitness.failures() > 0);

@@ -8,7 +8,7 @@
 
 use super::state::State;
 use crate::engines::Engines;
-use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
+use crate::engines::state_files::{self, Content, DISK_COUNTERS, DISKS, StateFiles};
 use chronik_core::disks::identity::{Identity, Known};
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
@@ -26,12 +26,12 @@ struct StoredIdentity {
 }
 
 pub(super) fn encode_identity(Identity { cluster, node, id, counter }: Identity) -> io::Result<Vec<u8>> {
-    notes::encode(StoredIdentity { cluster, node: node.0, id, counter })
+    state_files::encode(StoredIdentity { cluster, node: node.0, id, counter })
 }
 
 /// `None` if the bytes are damaged, or in a later format.
 pub fn decode_identity(bytes: Vec<u8>) -> Option<Identity> {
-    match notes::content(super::IDENTITY_FILE, Ok(bytes)) {
+    match state_files::content(super::IDENTITY_FILE, Ok(bytes)) {
         Ok(Content::Intact(StoredIdentity { cluster, node, id, counter })) => {
             Some(Identity { cluster, node: NodeId(node), id, counter })
         }
@@ -48,16 +48,16 @@ pub(super) struct StoredCounters {
 }
 
 /// The counters that a data directory has recorded, by the ids of the disks.
-pub fn recorded_counters(notes: &dyn Notes) -> io::Result<BTreeMap<String, u64>> {
-    Ok(match notes::read::<StoredCounters>(notes, DISK_COUNTERS)? {
+pub fn recorded_counters(state_files: &dyn StateFiles) -> io::Result<BTreeMap<String, u64>> {
+    Ok(match state_files::read::<StoredCounters>(state_files, DISK_COUNTERS)? {
         Content::Intact(stored) => stored.counters,
         Content::Missing | Content::Damaged => BTreeMap::new(),
     })
 }
 
 /// Whether the list in a data directory names a replica. `None` if there is no intact list.
-pub fn lists_replicas(notes: &dyn Notes) -> Option<bool> {
-    let list = notes::read::<StoredList>(notes, DISKS).ok()?.intact()?;
+pub fn lists_replicas(state_files: &dyn StateFiles) -> Option<bool> {
+    let list = state_files::read::<StoredList>(state_files, DISKS).ok()?.intact()?;
     Some(list.entries().any(|(_, entry)| !entry.disks.is_empty()))
 }
 
@@ -95,7 +95,7 @@ impl StoredList {
         self.disks.iter().filter(|disk| disk.number != DATA_DIRECTORY).map(known).collect()
     }
 
-    pub fn is_data_dir_draining(&self) -> bool {
+    pub(crate) fn is_data_dir_draining(&self) -> bool {
         self.disks.iter().any(|disk| disk.number == DATA_DIRECTORY && disk.is_draining)
     }
 
@@ -129,12 +129,13 @@ pub struct Entry {
     /// Its log has all records, and must still get the copy role `serves` with this number: see [`super::takeover`].
     /// Release 0.4.0 ignores this, and leaves that log unused and unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub takeover_mark: Option<u64>,
+    #[serde(rename = "takeover_mark")]
+    pub takeover_number: Option<u64>,
 }
 
 /// The entries of all replicas in the built-in engine.
 #[derive(Default)]
-pub struct Places {
+pub struct ReplicaLocations {
     entries: BTreeMap<LogId, Entry>,
     counts: BTreeMap<Number, usize>,
     counts_of_topics: BTreeMap<(Number, TopicId), usize>,
@@ -145,7 +146,7 @@ pub struct Places {
     awaited: BTreeMap<LogId, u64>,
 }
 
-impl Places {
+impl ReplicaLocations {
     pub fn iter(&self) -> impl Iterator<Item = (LogId, &Entry)> {
         self.entries.iter().map(|(id, entry)| (*id, entry))
     }
@@ -183,19 +184,19 @@ impl Places {
     pub(super) fn takeover(&self, id: LogId) -> Option<(Number, u64)> {
         let entry = self.entries.get(&id)?;
         let [disk] = entry.disks[..] else { return None };
-        Some((disk, entry.takeover_mark?))
+        Some((disk, entry.takeover_number?))
     }
 
     pub fn count(&self, number: Number) -> usize {
         self.counts.get(&number).copied().unwrap_or(0)
     }
 
-    pub fn count_of_topic(&self, number: Number, topic: TopicId) -> usize {
+    pub(crate) fn count_of_topic(&self, number: Number, topic: TopicId) -> usize {
         self.counts_of_topics.get(&(number, topic)).copied().unwrap_or(0)
     }
 
     /// The list is written in the next round.
-    pub fn note_change(&mut self) {
+    pub(crate) fn record_change(&mut self) {
         self.changes += 1;
     }
 
@@ -208,7 +209,7 @@ impl Places {
             entry = Entry::default();
         }
         if entry != before {
-            self.note_change();
+            self.record_change();
             for number in &before.disks {
                 self.counts.entry(*number).and_modify(|count| *count -= 1);
                 if *self.counts_of_topics.entry((*number, id.topic)).and_modify(|count| *count -= 1).or_default() == 0 {
@@ -240,7 +241,7 @@ impl Places {
 impl State {
     fn stored_list(&self) -> StoredList {
         let mut replicas = BTreeMap::<TopicId, BTreeMap<i32, Entry>>::new();
-        for (id, entry) in self.places.iter() {
+        for (id, entry) in self.locations.iter() {
             replicas.entry(id.topic).or_default().insert(id.partition, entry.clone());
         }
         let stored = |Known { number, id, path, is_draining, .. }| StoredDisk { number, id, path, is_draining };
@@ -258,26 +259,26 @@ impl Engines {
     /// Returns when the changes of this replica, or all changes, are durable. Waiting callers share one write.
     pub async fn record_disks(&self, id: Option<LogId>) -> io::Result<()> {
         let Some(disks) = &self.disks else { return Ok(()) };
-        let is_due = |places: &Places| match id {
-            Some(id) => places.awaited.get(&id).is_some_and(|change| *change > places.recorded),
-            None => places.changes > places.recorded,
+        let is_due = |locations: &ReplicaLocations| match id {
+            Some(id) => locations.awaited.get(&id).is_some_and(|change| *change > locations.recorded),
+            None => locations.changes > locations.recorded,
         };
-        if !is_due(&lock(&disks.state).places) {
+        if !is_due(&lock(&disks.state).locations) {
             return Ok(());
         }
-        let _turn = disks.writing_list.lock().await;
+        let _guard = disks.writing_list.lock().await;
         let (list, changes) = {
             let state = lock(&disks.state);
-            if !is_due(&state.places) {
+            if !is_due(&state.locations) {
                 return Ok(());
             }
-            (state.stored_list(), state.places.changes)
+            (state.stored_list(), state.locations.changes)
         };
-        self.write_note(DISKS, list).await?;
+        self.write_state_file(DISKS, list).await?;
         let mut state = lock(&disks.state);
         state.has_list = true;
-        state.places.recorded = changes;
-        state.places.awaited.retain(|_, change| *change > changes);
+        state.locations.recorded = changes;
+        state.locations.awaited.retain(|_, change| *change > changes);
         Ok(())
     }
 
@@ -285,7 +286,7 @@ impl Engines {
     /// one.
     pub(super) async fn record_counters(&self) -> io::Result<()> {
         let Some(disks) = &self.disks else { return Ok(()) };
-        let _turn = disks.writing_counters.lock().await;
+        let _guard = disks.writing_counters.lock().await;
         let stored = {
             let state = lock(&disks.state);
             if !state.has_list {
@@ -296,7 +297,7 @@ impl Engines {
                 further.filter_map(|disk| Some((disk.known.id.clone(), disk.stored_counter.max(disk.known.counter)?)));
             StoredCounters { counters: counters.collect(), is_unclean: state.was_unclean || state.has_failed }
         };
-        self.write_note(DISK_COUNTERS, &stored).await?;
+        self.write_state_file(DISK_COUNTERS, &stored).await?;
         for disk in lock(&disks.state).disks.values_mut() {
             disk.known.counter = disk.known.counter.max(stored.counters.get(&disk.known.id).copied());
         }
@@ -311,12 +312,12 @@ mod tests {
     const TOPIC: TopicId = TopicId([7; 16]);
 
     fn read<T: serde::de::DeserializeOwned>(content: &str) -> T {
-        let note = format!(r#"{{"format":1,"content":{content}}}"#);
-        notes::content(DISKS, Ok(note.into_bytes())).expect("read").intact().expect("intact")
+        let state_file = format!(r#"{{"format":1,"content":{content}}}"#);
+        state_files::content(DISKS, Ok(state_file.into_bytes())).expect("read").intact().expect("intact")
     }
 
     #[test]
-    fn the_notes_of_format_1_are_read() {
+    fn the_state_files_of_format_1_are_read() {
         let identity = br#"{"format":1,"content":{"cluster":"c","node":2,"id":"a","counter":7}}"#;
         let wanted = Identity { cluster: "c".into(), node: NodeId(2), id: "a".into(), counter: 7 };
         assert_eq!(decode_identity(identity.to_vec()), Some(wanted));
@@ -336,13 +337,13 @@ mod tests {
 
     #[test]
     fn the_counts_follow_the_entries() {
-        let mut places = Places::default();
+        let mut locations = ReplicaLocations::default();
         let [first, second] = [0, 1].map(|partition| LogId { topic: TOPIC, partition });
-        places.change(first, |entry| entry.disks = vec![1, 2]);
-        places.change(second, |entry| entry.disks = vec![1]);
-        places.change(first, |entry| entry.disks = vec![2]);
-        assert_eq!([1, 2].map(|disk| (places.count(disk), places.count_of_topic(disk, TOPIC))), [(1, 1); 2]);
-        [first, second].into_iter().for_each(|id| places.change(id, |entry| entry.disks.clear()));
-        assert!(places.entries.is_empty() && places.counts_of_topics.is_empty() && places.count(1) == 0);
+        locations.change(first, |entry| entry.disks = vec![1, 2]);
+        locations.change(second, |entry| entry.disks = vec![1]);
+        locations.change(first, |entry| entry.disks = vec![2]);
+        assert_eq!([1, 2].map(|disk| (locations.count(disk), locations.count_of_topic(disk, TOPIC))), [(1, 1); 2]);
+        [first, second].into_iter().for_each(|id| locations.change(id, |entry| entry.disks.clear()));
+        assert!(locations.entries.is_empty() && locations.counts_of_topics.is_empty() && locations.count(1) == 0);
     }
 }

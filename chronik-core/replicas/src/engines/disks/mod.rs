@@ -27,13 +27,12 @@ mod unused;
 mod watch;
 
 pub use list::{decode_identity, lists_replicas, recorded_counters};
-pub use start::is_loss_reported;
-pub use start::{Examined, examine};
+pub use start::{Examined, examine, is_loss_reported};
 pub(crate) use watch::is_shortage;
 
 use super::removed_files::RemovedFiles;
 use super::{Engines, LogError};
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::{Usage, WalEngine};
@@ -92,7 +91,7 @@ pub struct Setup {
 pub(super) struct DiskSet {
     directories: Vec<Arc<dyn Directory>>,
     /// One for each directory. Held while that is visited.
-    turns: Vec<Arc<tokio::sync::Mutex<()>>>,
+    visit_locks: Vec<Arc<tokio::sync::Mutex<()>>>,
     /// One for each directory.
     jobs: Vec<Arc<jobs::Jobs>>,
     /// No other lock is taken while this one is held, and no disk is called.
@@ -107,15 +106,15 @@ pub(super) struct DiskSet {
 }
 
 /// The name of the engine that the location with this name belongs to.
-pub fn engine_of(place: &str) -> &str {
-    if Place::named(place).disk().is_some() { BUILT_IN } else { place }
+pub fn engine_of(location: &str) -> &str {
+    if LogLocation::named(location).disk().is_some() { BUILT_IN } else { location }
 }
 
 impl Engines {
-    /// Gives the node several disks. They need [`Self::notes`], and are started with the replicas.
+    /// Gives the node several disks. They need [`Self::state_files`], and are started with the replicas.
     pub fn set_disks(&mut self, setup: Setup) {
         self.disks = Some(DiskSet {
-            turns: setup.directories.iter().map(|_| Arc::default()).collect(),
+            visit_locks: setup.directories.iter().map(|_| Arc::default()).collect(),
             jobs: setup.directories.iter().map(|_| Arc::default()).collect(),
             state: Mutex::new(State::new(&setup, self.metadata.clone())),
             directories: setup.directories,
@@ -132,8 +131,8 @@ impl Engines {
     }
 
     /// The engine of a further disk. `None` if the location is something else.
-    pub(super) fn engine_of_disk(&self, place: &Place) -> Option<Result<Arc<dyn WalEngine>, LogError>> {
-        let number = place.disk().filter(|number| *number != DATA_DIRECTORY)?;
+    pub(super) fn engine_of_disk(&self, location: &LogLocation) -> Option<Result<Arc<dyn WalEngine>, LogError>> {
+        let number = location.disk().filter(|number| *number != DATA_DIRECTORY)?;
         let state = self.disk_state()?;
         let engine = state.disks.get(&number).and_then(|disk| disk.engine.clone());
         Some(engine.ok_or_else(|| LogError::DiskOffline(state.why_offline(number))))
@@ -161,10 +160,13 @@ impl Engines {
     }
 
     /// The locations of the further disks that are online, and whether those are all.
-    pub(crate) fn further_places(&self) -> (Vec<Place>, bool) {
+    pub(crate) fn further_locations(&self) -> (Vec<LogLocation>, bool) {
         let Some(state) = self.disk_state() else { return (Vec::new(), true) };
         let further = state.online().filter(|disk| disk.known.number != DATA_DIRECTORY);
-        (further.map(|disk| Place::Disk(disk.known.number)).collect(), state.online().count() == state.disks.len())
+        (
+            further.map(|disk| LogLocation::Disk(disk.known.number)).collect(),
+            state.online().count() == state.disks.len(),
+        )
     }
 
     /// Adds what the further disks have last reported. The device becomes the sum of all that take replicas.
@@ -193,11 +195,11 @@ impl Engines {
     }
 
     /// The size and the free space of a location's device. A further disk has reported them in its last test.
-    pub fn device_of(&self, place: &Place) -> Option<(u64, u64)> {
-        if let Some(number) = place.disk().filter(|number| *number != DATA_DIRECTORY) {
+    pub fn device_of(&self, location: &LogLocation) -> Option<(u64, u64)> {
+        if let Some(number) = location.disk().filter(|number| *number != DATA_DIRECTORY) {
             return self.disk_state()?.online().find(|disk| disk.known.number == number)?.device();
         }
-        let usage = self.engine(place).ok()?.usage();
+        let usage = self.engine(location).ok()?.usage();
         usage.device_total_bytes.zip(usage.device_free_bytes)
     }
 

@@ -8,7 +8,7 @@ use super::Directory;
 use super::list::StoredList;
 use super::start::Recorded;
 use super::state::State;
-use crate::engines::notes::{self, DISKS, Notes};
+use crate::engines::state_files::{self, DISKS, StateFiles};
 use chronik_core::disks::Number;
 use chronik_core::disks::identity::{Found, Known};
 use chronik_core::ids::NodeId;
@@ -23,12 +23,12 @@ pub fn look(directory: &dyn Directory) -> Found {
 
 /// The check of a single broker. `look` returns what the directories have, or `None` for one that has not answered.
 pub fn check_single(
-    notes: &dyn Notes,
+    state_files: &dyn StateFiles,
     node: NodeId,
     has_metadata: bool,
     look: impl FnOnce() -> Vec<(String, Option<Found>)>,
 ) -> Result<(), Refused> {
-    let recorded = Recorded::read(notes).map_err(|why| why.to_string())?;
+    let recorded = Recorded::read(state_files).map_err(|why| why.to_string())?;
     let found = look();
     let answers = Vec::from_iter(found.iter().filter_map(|(path, found)| Some((path.as_str(), found.as_ref()?))));
     let known = recorded.known();
@@ -58,27 +58,27 @@ impl State {
     /// Ends [`State::doubts_metadata`] with the next list that is written.
     pub fn trust_metadata(&mut self) {
         self.doubts_metadata = false;
-        self.places.note_change();
+        self.locations.record_change();
     }
 }
 
 /// The paths at which the node has recorded a disk. `None` if it had a list, and that is lost.
-pub fn used_paths(notes: &dyn Notes) -> Option<BTreeSet<String>> {
-    let recorded = Recorded::read(notes).ok().filter(|it| it.list.is_some() || !it.had_list)?;
+pub fn used_paths(state_files: &dyn StateFiles) -> Option<BTreeSet<String>> {
+    let recorded = Recorded::read(state_files).ok().filter(|it| it.list.is_some() || !it.had_list)?;
     Some(recorded.known().into_iter().map(|disk| disk.path).collect())
 }
 
 /// The listed disk with this identity, if it has no replicas.
-pub fn unused_disk(notes: &dyn Notes, identity: Vec<u8>) -> Option<Known> {
+pub fn unused_disk(state_files: &dyn StateFiles, identity: Vec<u8>) -> Option<Known> {
     let id = super::decode_identity(identity)?.id;
-    let recorded = Recorded::read(notes).ok()?;
+    let recorded = Recorded::read(state_files).ok()?;
     let disk = recorded.known().into_iter().find(|disk| disk.id == id)?;
     recorded.list?.entries().all(|(_, entry)| !entry.disks.contains(&disk.number)).then_some(disk)
 }
 
 /// Removes a disk without replicas from the list of a node that has not started its disks.
-pub fn forget(notes: &dyn Notes, number: Number) -> io::Result<()> {
-    let Some(mut list) = notes::read::<StoredList>(notes, DISKS)?.intact() else { return Ok(()) };
+pub fn forget(state_files: &dyn StateFiles, number: Number) -> io::Result<()> {
+    let Some(mut list) = state_files::read::<StoredList>(state_files, DISKS)?.intact() else { return Ok(()) };
     list.disks.retain(|disk| disk.number != number);
-    notes::write(notes, DISKS, list)
+    state_files::write(state_files, DISKS, list)
 }

@@ -56,13 +56,13 @@ impl Engines {
             runtime.timeout(timeout, disks.look(row)).await.or(Err(STILL_HANGS))?.map_err(|why| why.to_string())?;
             lock(&disks.state).check_replacement(row, expected)
         };
-        let _turn = match runtime.timeout(round, disks.turns[row].lock()).await {
-            Ok(turn) => turn,
+        let _guard = match runtime.timeout(round, disks.visit_locks[row].lock()).await {
+            Ok(visit_lock) => visit_lock,
             Err(_) => {
                 // The job is given up only for another disk. On the same one, it could overwrite a later counter.
                 check().await?;
                 disks.jobs[row].given_up.notify_waiters();
-                runtime.timeout(timeout, disks.turns[row].lock()).await.or(Err(STILL_HANGS))?
+                runtime.timeout(timeout, disks.visit_locks[row].lock()).await.or(Err(STILL_HANGS))?
             }
         };
         check().await?;

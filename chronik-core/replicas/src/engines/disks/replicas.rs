@@ -21,9 +21,9 @@
 use super::state::{Disk, State};
 use crate::engines::copies::Copies;
 use crate::engines::logs::{Found, Replica, Unsynced};
-use crate::engines::notes::DISKS;
+use crate::engines::state_files::DISKS;
 use crate::engines::{Engines, LogError};
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::Number;
 use chronik_core::ids::{LogId, Offset, TopicId};
 use chronik_core::metadata::engines::BUILT_IN;
@@ -43,7 +43,7 @@ impl State {
     /// Records the former logs among those of a disk that goes online, and returns the others.
     pub(super) fn sort_logs(&mut self, number: Number, logs: &[LogId]) -> Vec<LogId> {
         let logs = logs.iter().copied().filter(|id| is_of_replica(*id));
-        let (named, former): (Vec<_>, Vec<_>) = logs.partition(|id| self.places.disks(*id).contains(&number));
+        let (named, former): (Vec<_>, Vec<_>) = logs.partition(|id| self.locations.disks(*id).contains(&number));
         self.former.extend(former.into_iter().map(|id| (id, number)));
         named
     }
@@ -56,59 +56,64 @@ impl Engines {
     }
 
     /// The locations in which an engine may have a log of the replica.
-    pub(in crate::engines) fn places_in(&self, engine: &str, id: LogId) -> Vec<Place> {
+    pub(in crate::engines) fn locations_in(&self, engine: &str, id: LogId) -> Vec<LogLocation> {
         match self.disk_state().filter(|_| engine == BUILT_IN) {
-            Some(state) => state.places.disks(id).iter().copied().map(Place::Disk).collect(),
-            None => vec![Place::of_engine(engine)],
+            Some(state) => state.locations.disks(id).iter().copied().map(LogLocation::Disk).collect(),
+            None => vec![LogLocation::of_engine(engine)],
         }
     }
 
     /// The location of the log that serves a replica whose topic has this engine, or that probably would.
-    pub fn place(&self, id: LogId, engine: &str) -> Place {
-        let serving = self.paired_log(id).map(|log| log.serving().place).filter(|place| place.engine() == engine);
-        serving.or_else(|| self.places_in(engine, id).into_iter().next()).unwrap_or_else(|| Place::of_engine(engine))
+    pub fn location(&self, id: LogId, engine: &str) -> LogLocation {
+        let serving =
+            self.paired_log(id).map(|log| log.serving().location).filter(|location| location.engine() == engine);
+        serving
+            .or_else(|| self.locations_in(engine, id).into_iter().next())
+            .unwrap_or_else(|| LogLocation::of_engine(engine))
     }
 
     /// Whether the replica has no other log than one in its topic's engine, and is not to get one on another disk.
     pub fn is_settled(&self, id: LogId, engine: &str) -> bool {
-        let places = Copies::of(self, id).listed();
-        places.len() <= 1
-            && places.iter().all(|place| place.engine() == engine)
-            && self.move_target(id).is_none_or(|target| places.contains(&target))
+        let locations = Copies::of(self, id).listed();
+        locations.len() <= 1
+            && locations.iter().all(|location| location.engine() == engine)
+            && self.move_target(id).is_none_or(|target| locations.contains(&target))
     }
 
     /// Whether all logs of the replica are on offline disks.
     pub fn waits_for_disk(&self, id: LogId) -> bool {
-        let places = if self.disks.is_some() { Copies::of(self, id).listed() } else { Vec::new() };
-        let Some(state) = self.disk_state().filter(|_| !places.is_empty()) else { return false };
-        places.iter().all(|place| place.disk().is_some_and(|number| !state.is_online(number)))
+        let locations = if self.disks.is_some() { Copies::of(self, id).listed() } else { Vec::new() };
+        let Some(state) = self.disk_state().filter(|_| !locations.is_empty()) else { return false };
+        locations.iter().all(|location| location.disk().is_some_and(|number| !state.is_online(number)))
     }
 
     /// Whether a log of the replica is on a disk that is offline or was given up. It may be the one with its records.
     pub(crate) fn lacks_disk(&self, id: LogId) -> bool {
-        self.disk_state().is_some_and(|state| state.places.disks(id).iter().any(|number| !state.is_online(*number)))
+        self.disk_state().is_some_and(|state| state.locations.disks(id).iter().any(|number| !state.is_online(*number)))
     }
 
     /// Forgets the replicas that the metadata does not name. Their logs on offline disks are found when those return.
-    pub(in crate::engines) fn forget_unnamed_places(&self, is_named: impl Fn(LogId) -> bool) {
+    pub(in crate::engines) fn forget_unnamed_locations(&self, is_named: impl Fn(LogId) -> bool) {
         let Some(state) = self.disk_state() else { return };
-        let unnamed = Vec::from_iter(state.places.iter().map(|(id, _)| id).filter(|id| !is_named(*id)));
+        let unnamed = Vec::from_iter(state.locations.iter().map(|(id, _)| id).filter(|id| !is_named(*id)));
         drop(state);
         for id in unnamed {
             if self.lacks_disk(id) {
                 self.observer.iter().for_each(|observer| observer.removed(id));
             }
-            self.places_in(BUILT_IN, id).iter().for_each(|place| Copies::of(self, id).leave(&self.replica(id), place));
-            Copies::of(self, id).forget_places(true);
+            self.locations_in(BUILT_IN, id)
+                .iter()
+                .for_each(|location| Copies::of(self, id).leave(&self.replica(id), location));
+            Copies::of(self, id).forget_locations(true);
         }
     }
 
     /// The location to which the replica moves.
-    pub(crate) fn move_target(&self, id: LogId) -> Option<Place> {
-        self.disk_state()?.moves.get(&id).map(|running| Place::Disk(running.to))
+    pub(crate) fn move_target(&self, id: LogId) -> Option<LogLocation> {
+        self.disk_state()?.moves.get(&id).map(|running| LogLocation::Disk(running.to))
     }
 
-    pub(crate) fn note_failed_move(&self, id: LogId, why: &str) {
+    pub(crate) fn record_failed_move(&self, id: LogId, why: &str) {
         if let Some(running) = self.disk_state().as_mut().and_then(|state| state.moves.get_mut(&id)) {
             running.failures += 1;
             running.failure = Some(why.to_owned());
@@ -117,15 +122,15 @@ impl Engines {
 
     /// Whether a copy must stop, so that the replicas of its disk keep some space. `None` unless the location is one of
     /// several disks.
-    pub(crate) fn is_nearly_full(&self, place: &Place) -> Option<bool> {
+    pub(crate) fn is_nearly_full(&self, location: &LogLocation) -> Option<bool> {
         let state = self.disk_state()?;
-        let disk = state.disks.get(&place.disk()?)?;
-        Some(disk.room.is_full() || disk.device().is_some_and(|(_, free)| free / 2 < state.reserved_bytes))
+        let disk = state.disks.get(&location.disk()?)?;
+        Some(disk.space.is_full() || disk.device().is_some_and(|(_, free)| free / 2 < state.reserved_bytes))
     }
 
     pub(crate) fn serving_disk(&self, id: LogId) -> Option<Number> {
         self.disks.as_ref()?;
-        self.paired_log(id)?.serving().place.disk()
+        self.paired_log(id)?.serving().location.disk()
     }
 
     /// Stops waiting for work with a replica's files when its disk goes offline. A call to a disk that hangs never returns, and
@@ -151,22 +156,22 @@ impl Engines {
     }
 
     /// A log has refused records for lack of space. Returns whether that concerns the whole node.
-    pub fn note_refusal(&self, id: LogId, now: Monotonic) -> bool {
+    pub fn record_refusal(&self, id: LogId, now: Monotonic) -> bool {
         let Some((number, mut state)) = self.serving_disk(id).zip(self.disk_state()) else { return true };
         if let Some(disk) = state.disks.get_mut(&number) {
-            if !disk.room.is_full() {
+            if !disk.space.is_full() {
                 tracing::error!(path = disk.known.path, "a disk is full: other nodes take over its partitions");
             }
-            disk.room.refused(now);
+            disk.space.refused(now);
         }
         state.refusing.insert(id, number);
-        state.online().all(|disk| disk.room.is_full() || !state.is_listed(disk.known.number))
+        state.online().all(|disk| disk.space.is_full() || !state.is_listed(disk.known.number))
     }
 
     /// Whether the replica waits for a disk that is full or seems to hang. Then the node as a whole is not slow.
-    pub fn is_disk_to_blame(&self, id: LogId) -> bool {
+    pub(crate) fn is_disk_to_blame(&self, id: LogId) -> bool {
         let Some((number, state)) = self.serving_disk(id).zip(self.disk_state()) else { return false };
-        let is_bad = |disk: &Disk| disk.engine.is_none() || disk.late_rounds > 0 || disk.room.is_full();
+        let is_bad = |disk: &Disk| disk.engine.is_none() || disk.late_rounds > 0 || disk.space.is_full();
         state.disks.get(&number).is_none_or(is_bad)
     }
 }
@@ -174,21 +179,21 @@ impl Engines {
 impl Copies<'_> {
     /// Whether an engine other than the built-in one may have a log of the replica.
     pub(super) fn is_in_other_engine(self) -> bool {
-        self.listed().iter().any(|place| place.engine() != BUILT_IN)
+        self.listed().iter().any(|location| location.engine() != BUILT_IN)
     }
 
     /// The location in which the replica has or gets its log in this engine.
-    pub(crate) fn place_for_log(self, engine: &str) -> Result<Place, LogError> {
+    pub(crate) fn location_for_log(self, engine: &str) -> Result<LogLocation, LogError> {
         let Self { engines, id } = self;
         if engines.disks.is_none() || engine != BUILT_IN {
-            return Ok(Place::of_engine(engine));
+            return Ok(LogLocation::of_engine(engine));
         }
         let cordoned = engines.cordoned();
         let number = engines.disk_state().and_then(|state| {
-            let named = state.places.disks(id).iter().copied().find(|number| state.is_online(*number));
+            let named = state.locations.disks(id).iter().copied().find(|number| state.is_online(*number));
             named.or_else(|| state.disk_for_new_log(id, &cordoned))
         });
-        number.map(Place::Disk).ok_or_else(|| LogError::DiskOffline(NO_DISK.into()))
+        number.map(LogLocation::Disk).ok_or_else(|| LogError::DiskOffline(NO_DISK.into()))
     }
 
     /// Chooses and names the disk of a new log in one step, so that logs which are created together count each other.
@@ -197,7 +202,7 @@ impl Copies<'_> {
         let cordoned = engines.cordoned();
         let Some(mut state) = engines.disk_state() else { return };
         if let Some(number) = state.disk_for_new_log(id, &cordoned).filter(|it| !state.former.contains(&(id, *it))) {
-            state.places.change_before_use(id, |entry| entry.disks.push(number));
+            state.locations.change_before_use(id, |entry| entry.disks.push(number));
             state.disks.entry(number).and_modify(|disk| disk.fitness.claimed());
         }
     }
@@ -211,51 +216,51 @@ impl Copies<'_> {
     ) -> Result<Found, LogError> {
         let Self { engines, id } = self;
         engines.await_new_disks().await;
-        let is_new = engines.places_in(engine, id).is_empty();
+        let is_new = engines.locations_in(engine, id).is_empty();
         loop {
             if is_new {
                 self.claim_disk();
             }
-            let place = self.place_for_log(engine)?;
-            let named = self.name_place(&place).await;
+            let location = self.location_for_log(engine)?;
+            let named = self.list_location(&location).await;
             let is_named = named.is_ok();
             let created = match named {
-                Ok(()) => engines.create_in(&place, id, options, unsynced).await,
+                Ok(()) => engines.create_in(&location, id, options, unsynced).await,
                 Err(why) => Err(why),
             };
             if !is_new || created.is_ok() {
                 return created;
             }
             // The log was never used, so the replica need not wait for this disk.
-            self.leave_behind(&engines.replica(id), &place);
-            if !is_named || !engines.has_better_disk(id, &place) {
+            self.leave_behind(&engines.replica(id), &location);
+            if !is_named || !engines.has_better_disk(id, &location) {
                 return created;
             }
         }
     }
 
     /// Adds a location to those of the replica. Durable on return.
-    pub(in crate::engines) async fn name_place(self, place: &Place) -> Result<(), LogError> {
+    pub(in crate::engines) async fn list_location(self, location: &LogLocation) -> Result<(), LogError> {
         let Self { engines, id } = self;
-        let Some(number) = place.disk() else { return Ok(()) };
+        let Some(number) = location.disk() else { return Ok(()) };
         let has_former = engines.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
         if has_former {
             // It would be taken for the new log.
-            let is_empty = self.open_in_turn(place).await.is_ok_and(|log| log.named.log.state().end == Offset::ZERO);
-            self.remove_in_turn(&engines.replica(id), place, !is_empty).await?;
+            let is_empty = self.open_locked(location).await.is_ok_and(|log| log.named.log.state().end == Offset::ZERO);
+            self.remove_locked(&engines.replica(id), location, !is_empty).await?;
         }
-        if let Some(mut state) = engines.disk_state().filter(|state| !state.places.disks(id).contains(&number)) {
+        if let Some(mut state) = engines.disk_state().filter(|state| !state.locations.disks(id).contains(&number)) {
             // The former logs of an offline disk are unknown.
             if !state.is_online(number) || state.former.contains(&(id, number)) {
                 return Err(LogError::DiskOffline(state.why_offline(number)));
             }
-            state.places.change_before_use(id, |entry| entry.disks.push(number));
+            state.locations.change_before_use(id, |entry| entry.disks.push(number));
         }
-        self.record_place().await
+        self.persist_locations().await
     }
 
     /// Returns when the replica's disks are durably recorded.
-    pub(in crate::engines) async fn record_place(self) -> Result<(), LogError> {
+    pub(in crate::engines) async fn persist_locations(self) -> Result<(), LogError> {
         let Self { engines, id } = self;
         let failure =
             |why| EngineError::Io { doing: format!("writing {DISKS} in the data directory"), source: Cause::new(why) };
@@ -263,20 +268,20 @@ impl Copies<'_> {
     }
 
     /// The replica has no log in this location any more.
-    pub(in crate::engines) fn leave(self, replica: &Replica, place: &Place) {
+    pub(in crate::engines) fn leave(self, replica: &Replica, location: &LogLocation) {
         let Self { engines, id } = self;
-        lock(&replica.kept_by).remove(place);
-        if let Some((mut state, number)) = engines.disk_state().zip(place.disk()) {
-            state.places.change(id, |entry| entry.disks.retain(|other| *other != number));
+        lock(&replica.kept_by).remove(location);
+        if let Some((mut state, number)) = engines.disk_state().zip(location.disk()) {
+            state.locations.change(id, |entry| entry.disks.retain(|other| *other != number));
             state.former.remove(&(id, number));
         }
     }
 
     /// Like [`Self::leave`], if a log may still be there. On a disk, it becomes a former one.
-    pub(in crate::engines) fn leave_behind(self, replica: &Replica, place: &Place) {
+    pub(in crate::engines) fn leave_behind(self, replica: &Replica, location: &LogLocation) {
         let Self { engines, id } = self;
-        self.leave(replica, place);
-        if let Some((mut state, number)) = engines.disk_state().zip(place.disk())
+        self.leave(replica, location);
+        if let Some((mut state, number)) = engines.disk_state().zip(location.disk())
             && state.is_online(number)
         {
             state.former.insert((id, number));
@@ -284,13 +289,13 @@ impl Copies<'_> {
     }
 
     /// Forgets the disks of a replica whose logs were removed. `is_gone`: the node no longer has the replica.
-    pub(in crate::engines) fn forget_places(self, is_gone: bool) {
+    pub(in crate::engines) fn forget_locations(self, is_gone: bool) {
         let Self { engines, id } = self;
         let Some(mut state) = engines.disk_state() else { return };
         state.moves.remove(&id);
-        state.places.change(id, |entry| {
+        state.locations.change(id, |entry| {
             entry.disks.clear();
-            entry.takeover_mark = None;
+            entry.takeover_number = None;
             entry.ordered.take_if(|_| is_gone);
         });
     }

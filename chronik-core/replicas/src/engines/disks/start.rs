@@ -20,16 +20,16 @@ use super::watch::{log_of, look, no_write_for};
 use super::{Directory, DiskSet};
 use crate::engines::Engines;
 use crate::engines::copies::Copies;
-use crate::engines::notes::{self, Content, DISK_COUNTERS, DISKS, Notes};
+use crate::engines::state_files::{self, Content, DISK_COUNTERS, DISKS, StateFiles};
 use chronik_config::Storage;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::identity::{Found, Known, Owner, Verdict};
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
+use chronik_core::free_space::FreeSpace;
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::problems::Refused;
-use chronik_core::room::Room;
 use chronik_core::wal::{Cause, EngineError, WalEngine};
 use chronik_runtime::{Runtime, lock};
 use futures_util::future::join_all;
@@ -57,11 +57,11 @@ pub(super) struct Decided {
 }
 
 impl Recorded {
-    pub fn read(notes: &dyn Notes) -> io::Result<Self> {
-        notes::check_format(notes, DISKS)?;
+    pub fn read(state_files: &dyn StateFiles) -> io::Result<Self> {
+        state_files::check_format(state_files, DISKS)?;
         // The counters first: a running node may raise them, and they must not be newer than the disks.
-        let counters = notes::read(notes, DISK_COUNTERS)?;
-        let list = notes::read(notes, DISKS)?;
+        let counters = state_files::read(state_files, DISK_COUNTERS)?;
+        let list = state_files::read(state_files, DISKS)?;
         let had_list = !matches!((&list, &counters), (Content::Missing, Content::Missing));
         Ok(Self { list: list.intact(), counters: counters.intact(), had_list })
     }
@@ -128,8 +128,12 @@ pub struct Examined {
 }
 
 /// What a start would find in these directories. It blocks, and writes nothing. The error says why the start would be refused.
-pub fn examine(notes: &dyn Notes, node: NodeId, directories: &[Arc<dyn Directory>]) -> Result<Vec<Examined>, String> {
-    let recorded = Recorded::read(notes).map_err(|why| why.to_string())?;
+pub fn examine(
+    state_files: &dyn StateFiles,
+    node: NodeId,
+    directories: &[Arc<dyn Directory>],
+) -> Result<Vec<Examined>, String> {
+    let recorded = Recorded::read(state_files).map_err(|why| why.to_string())?;
     let found = Vec::from_iter(directories.iter().map(|directory| look(&**directory)));
     let rows = Vec::from_iter(directories.iter().map(|directory| directory.path()).zip(&found));
     let Decided { list, known, is_rebuilt } = recorded.decide(None, node, &rows)?;
@@ -191,11 +195,11 @@ impl State {
         is_rebuilt: bool,
         reports_loss: impl Fn(LogId) -> bool,
     ) -> Vec<(LogId, Vec<Number>)> {
-        let ids = BTreeSet::from_iter(self.places.iter().map(|(id, _)| id).chain(found.keys().copied()));
+        let ids = BTreeSet::from_iter(self.locations.iter().map(|(id, _)| id).chain(found.keys().copied()));
         let mut kept_by = Vec::new();
         for id in ids {
             let found = found.get(&id).cloned().unwrap_or_default();
-            let mut disks = self.places.disks(id).to_vec();
+            let mut disks = self.locations.disks(id).to_vec();
             // Without an entry, a log in the data directory is from the time before the node had other disks.
             let is_expected = disks.is_empty() && (is_rebuilt || found == [DATA_DIRECTORY]);
             let stays_given_up = |number: &Number| !self.disks.contains_key(number) && !reports_loss(id);
@@ -207,7 +211,7 @@ impl State {
                 disks = found;
             } else if disks.is_empty() && !found.is_empty() {
                 // The log is used again if the operator moves its folder back.
-                disks.extend(self.places.disks(id).iter().find(|number| self.disks.contains_key(number)));
+                disks.extend(self.locations.disks(id).iter().find(|number| self.disks.contains_key(number)));
             } else if let [_, .., to] = disks[..] {
                 self.moves.insert(id, Move { to, ..Move::default() });
             }
@@ -223,7 +227,7 @@ impl State {
                     "a log is used that is on another disk than the recorded one: it may lack records, and have keys that were deleted"
                 );
             }
-            self.places.change(id, |entry| {
+            self.locations.change(id, |entry| {
                 if is_reported && !is_expected {
                     let from = entry.disks.iter().copied().filter(|number| !disks.contains(number));
                     entry.promoted_from = Some(from.collect());
@@ -241,10 +245,12 @@ impl DiskSet {
     /// Waits for the disks that have completed their test writes in the first `timeout` of the start. The other late ones hang.
     async fn await_engines(&self, timeout: Duration) {
         let mut starting = Vec::new();
-        for (row, turn) in self.turns.iter().enumerate().filter(|(_, turn)| turn.try_lock().is_err()) {
+        for (row, visit_lock) in
+            self.visit_locks.iter().enumerate().filter(|(_, visit_lock)| visit_lock.try_lock().is_err())
+        {
             let mut state = lock(&self.state);
             if self.jobs[row].is_starting_engine.load(Ordering::Relaxed) {
-                starting.push(turn.lock());
+                starting.push(visit_lock.lock());
             } else if state.online_at(row).is_none() {
                 match state.rows[row].verdict {
                     Verdict::Own(number) => {
@@ -270,12 +276,12 @@ impl Engines {
         image: &Image,
         runtime: &Runtime,
     ) -> Result<(), Refused> {
-        let (Some(disks), Some(notes)) = (&self.disks, self.notes.clone()) else { return Ok(()) };
+        let (Some(disks), Some(state_files)) = (&self.disks, self.state_files.clone()) else { return Ok(()) };
         if lock(&disks.state).owner.is_some() {
             return Ok(());
         }
         let timeout = storage.disk_timeout_ms.duration();
-        let recorded = runtime.blocking(move || Recorded::read(&*notes)).await;
+        let recorded = runtime.blocking(move || Recorded::read(&*state_files)).await;
         let recorded = recorded.map_err(|why| Refused::of(&why))?;
         let _others_are_offline = runtime.timeout(timeout, self.in_each_directory(false, runtime)).await;
         let is_rebuilt = self.take_over(recorded, (node, image), is_alone, storage, runtime)?;
@@ -321,13 +327,13 @@ impl Engines {
             state.reconcile(&found, &unread, &in_other_engines, is_rebuilt, |id| is_loss_reported(image, node, id))
         };
         for (id, number) in missing {
-            lock(&disks.state).places.change(id, |entry| entry.disks = vec![number]);
+            lock(&disks.state).locations.change(id, |entry| entry.disks = vec![number]);
         }
         for (id, numbers) in kept_by {
             let replica = self.replica(id);
             let mut kept_by = lock(&replica.kept_by);
-            kept_by.remove(&Place::Disk(DATA_DIRECTORY));
-            kept_by.extend(numbers.into_iter().map(Place::Disk));
+            kept_by.remove(&LogLocation::Disk(DATA_DIRECTORY));
+            kept_by.extend(numbers.into_iter().map(LogLocation::Disk));
         }
         self.measure(&[], runtime);
         let _is_repeated = self.record_disks(None).await;
@@ -348,7 +354,7 @@ impl Engines {
     ) -> Vec<(LogId, Number)> {
         let mut missing = Vec::new();
         if let Some(state) = self.disk_state() {
-            for (id, entry) in state.places.iter().filter(|(id, _)| !found.contains_key(id)) {
+            for (id, entry) in state.locations.iter().filter(|(id, _)| !found.contains_key(id)) {
                 let [number] = entry.disks[..] else { continue };
                 missing.extend((number != DATA_DIRECTORY && state.is_online(number)).then_some((id, number)));
             }
@@ -369,15 +375,15 @@ impl Engines {
     async fn in_each_directory(self: &Arc<Self>, uses: bool, runtime: &Runtime) {
         let Some(disks) = &self.disks else { return };
         let mut visits = Vec::new();
-        for (row, turn) in disks.turns.iter().enumerate() {
-            let Ok(turn) = turn.clone().try_lock_owned() else { continue };
+        for (row, visit_lock) in disks.visit_locks.iter().enumerate() {
+            let Ok(visit_lock) = visit_lock.clone().try_lock_owned() else { continue };
             let (engines, own_runtime) = (self.clone(), runtime.clone());
             visits.push(runtime.spawn_with_result(async move {
                 match &engines.disks {
                     Some(disks) if !uses => _ = disks.look(row).await,
                     _ => engines.take_into_use(row, &own_runtime).await,
                 }
-                drop(turn);
+                drop(visit_lock);
             }));
         }
         join_all(visits).await;
@@ -417,17 +423,17 @@ impl Engines {
         state.used_paths.retain(|path| state.rows.iter().any(|row| row.path == *path));
         if let Some(data_dir) = state.disks.get_mut(&DATA_DIRECTORY) {
             data_dir.known.is_draining = list.is_data_dir_draining();
-            data_dir.room = Room::new(state.reserved_bytes);
+            data_dir.space = FreeSpace::new(state.reserved_bytes);
         }
         for known in known {
             state.disks.insert(known.number, Disk::new(known, state.reserved_bytes, runtime.now()));
         }
-        list.entries().for_each(|(id, stored)| state.places.change(id, |entry| *entry = stored));
-        state.places.note_change();
+        list.entries().for_each(|(id, stored)| state.locations.change(id, |entry| *entry = stored));
+        state.locations.record_change();
         state.judge();
         drop(guard);
         if is_rebuilt {
-            self.report_damaged_note(DISKS);
+            self.report_damaged_state_file(DISKS);
             tracing::warn!(
                 "without its list, the node cannot recognise a former log: such a log can bring back deleted keys"
             );
@@ -443,7 +449,7 @@ impl Engines {
     /// The replicas whose logs were found on other disks than the recorded ones.
     pub fn doubted(&self) -> Vec<LogId> {
         let Some(state) = self.disk_state() else { return Vec::new() };
-        state.places.iter().filter(|(_, entry)| entry.is_doubted).map(|(id, _)| id).collect()
+        state.locations.iter().filter(|(_, entry)| entry.is_doubted).map(|(id, _)| id).collect()
     }
 
     /// The registration has reported [`Self::were_disks_clean`] and [`Self::doubted`].
@@ -451,7 +457,7 @@ impl Engines {
         let doubted = self.doubted();
         let Some(mut state) = self.disk_state() else { return };
         state.was_unclean = false;
-        doubted.into_iter().for_each(|id| state.places.change(id, |entry| entry.is_doubted = false));
+        doubted.into_iter().for_each(|id| state.locations.change(id, |entry| entry.is_doubted = false));
     }
 
     /// Closes the engines of the further disks, and raises their counters. A disk that fails meanwhile only makes the next
@@ -470,7 +476,7 @@ impl Engines {
         let close = |(number, row, engine): (Number, usize, Arc<dyn WalEngine>)| async move {
             let mut closing = pin!(async {
                 let closed = engine.close().await;
-                let _turn = disks.turns[row].lock().await;
+                let _guard = disks.visit_locks[row].lock().await;
                 // The counter does not rise again before its last value is recorded.
                 let _is_repeated = self.record_counters().await;
                 self.visit(row, runtime).await;
@@ -490,7 +496,7 @@ impl Engines {
             state.has_failed |= are_clean.contains(&false);
             state.is_closed = true;
             // For the sizes of the replicas.
-            state.places.note_change();
+            state.locations.record_change();
         }
         let _only_lacks_what_can_wait = self.record_disks(None).await;
         let recorded = self.record_counters().await;
@@ -508,11 +514,11 @@ mod tests {
     /// The disks of a replica with these recorded disks, whose only log in the built-in engine is on the disk `found`.
     fn disks_after_a_start(recorded: &[Number], found: Number, is_in_other_engine: bool) -> Vec<Number> {
         let mut state = State::default();
-        state.places.change(LOG, |entry| entry.disks = recorded.to_vec());
+        state.locations.change(LOG, |entry| entry.disks = recorded.to_vec());
         state.former.insert((LOG, found));
         let in_other_engines = BTreeSet::from_iter(is_in_other_engine.then_some(LOG));
         state.reconcile(&[(LOG, vec![found])].into(), &[], &in_other_engines, false, |_| true);
-        let disks = state.places.disks(LOG).to_vec();
+        let disks = state.locations.disks(LOG).to_vec();
         assert_eq!(state.former.is_empty(), disks == [found]);
         disks
     }
@@ -534,8 +540,8 @@ mod tests {
             let mut state = State::default();
             let in_other_engines = BTreeSet::from_iter(is_in_other_engine.then_some(LOG));
             state.reconcile(&[(LOG, found.to_vec())].into(), &[], &in_other_engines, true, |_| true);
-            assert_eq!(state.places.disks(LOG), found);
-            state.places.iter().any(|(_, entry)| entry.is_doubted)
+            assert_eq!(state.locations.disks(LOG), found);
+            state.locations.iter().any(|(_, entry)| entry.is_doubted)
         };
         assert!(!is_doubted(&[2], false));
         assert!(is_doubted(&[1, 2], false));

@@ -1,14 +1,14 @@
 //! What a node knows about its disks and the replicas on them. Nothing here waits.
 
 use super::Setup;
-use super::list::Places;
+use super::list::ReplicaLocations;
 use chronik_core::disks::fitness::Fitness;
 use chronik_core::disks::identity::{Found, Known, Owner, Verdict};
 use chronik_core::disks::placement::{Space, place};
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
+use chronik_core::free_space::FreeSpace;
 use chronik_core::ids::{LogId, NodeId, TopicId};
 use chronik_core::metadata::cordons::ALL;
-use chronik_core::room::Room;
 use chronik_core::throttle::Bucket;
 use chronik_core::time::{Monotonic, Now};
 use chronik_core::wal::{Usage, WalEngine};
@@ -37,7 +37,7 @@ pub struct Disk {
     pub(super) volume: Option<u64>,
     /// The folders of quarantined logs.
     pub set_aside: Vec<String>,
-    pub room: Room,
+    pub space: FreeSpace,
     pub fitness: Fitness,
     /// When it last went online or offline.
     pub since: Now,
@@ -65,7 +65,7 @@ impl Disk {
             file_system: None,
             volume: None,
             set_aside: Vec::new(),
-            room: Room::new(reserved_bytes),
+            space: FreeSpace::new(reserved_bytes),
             fitness: Fitness::default(),
             since,
             failure: None,
@@ -82,9 +82,9 @@ impl Disk {
         self.engine.is_none() && self.failure.is_none()
     }
 
-    /// Whether it is full, and has not had space since. [`Room::is_full`] lasts longer.
-    pub(super) fn lacks_room(&self) -> bool {
-        self.room.is_full() && self.device().is_none_or(|device| !self.room.has_margin(device))
+    /// Whether it is full, and has not had space since. [`FreeSpace::is_full`] lasts longer.
+    pub(super) fn lacks_space(&self) -> bool {
+        self.space.is_full() && self.device().is_none_or(|device| !self.space.has_margin(device))
     }
 
     /// The total and the free bytes.
@@ -122,8 +122,8 @@ pub struct State {
     pub rows: Vec<Row>,
     pub(super) used_paths: BTreeSet<String>,
     pub(super) last_number: Number,
-    pub places: Places,
-    /// The logs on online disks that [`Self::places`] does not name. They are never served.
+    pub locations: ReplicaLocations,
+    /// The logs on online disks that [`Self::locations`] does not name. They are never served.
     pub former: BTreeSet<(LogId, Number)>,
     pub moves: BTreeMap<LogId, Move>,
     /// The rate of all moves together.
@@ -190,7 +190,7 @@ impl State {
         self.rows.iter_mut().zip(verdicts).for_each(|(row, verdict)| row.verdict = verdict);
     }
 
-    pub fn row_of(&self, number: Number) -> Option<&Row> {
+    pub(crate) fn row_of(&self, number: Number) -> Option<&Row> {
         self.rows.iter().find(|row| row.verdict.number() == Some(number))
     }
 
@@ -209,7 +209,7 @@ impl State {
     }
 
     /// The state of a directory, and the reason if it is not online.
-    pub fn state_of_row(&self, row: &Row) -> (DiskState, Option<String>) {
+    pub(crate) fn state_of_row(&self, row: &Row) -> (DiskState, Option<String>) {
         let state = match row.verdict {
             Verdict::Own(number) if self.is_online(number) => return (DiskState::Online, None),
             Verdict::Own(_) => DiskState::Failed,
@@ -225,7 +225,7 @@ impl State {
     }
 
     /// Why the logs on a disk cannot be opened.
-    pub fn why_offline(&self, number: Number) -> String {
+    pub(crate) fn why_offline(&self, number: Number) -> String {
         let Some(path) = self.path(number) else { return "its disk was given up".into() };
         let why = self.row_of(number).and_then(|row| self.state_of_row(row).1);
         format!("its disk {path} is offline: {}", why.as_deref().unwrap_or(DiskState::Unlisted.meaning()))
@@ -255,52 +255,53 @@ impl State {
     }
 
     fn is_fit(&self, number: Number) -> bool {
-        self.disks.get(&number).is_some_and(|disk| !disk.room.is_full() && disk.fitness.lack().is_none())
+        self.disks.get(&number).is_some_and(|disk| !disk.space.is_full() && disk.fitness.lack().is_none())
     }
 
     pub fn is_full(&self, number: Number) -> bool {
-        self.disks.get(&number).is_some_and(|disk| disk.room.is_full())
+        self.disks.get(&number).is_some_and(|disk| disk.space.is_full())
     }
 
     /// The online disks for which `holds`.
     pub fn spaces(&self, topic: TopicId, holds: impl Fn(Number) -> bool) -> Vec<Space> {
         let mut incoming = BTreeMap::<Number, u64>::new();
         for (id, running) in &self.moves {
-            *incoming.entry(running.to).or_default() += self.places.bytes(*id);
+            *incoming.entry(running.to).or_default() += self.locations.bytes(*id);
         }
         for (id, former_bytes) in &self.refills {
-            for number in self.places.disks(*id) {
-                *incoming.entry(*number).or_default() += former_bytes.saturating_sub(self.places.bytes(*id));
+            for number in self.locations.disks(*id) {
+                *incoming.entry(*number).or_default() += former_bytes.saturating_sub(self.locations.bytes(*id));
             }
         }
         let space = |disk: &Disk| {
             let number = disk.known.number;
             let (total_bytes, free_bytes) = disk.device().unwrap_or_default();
             let used_bytes = total_bytes.saturating_sub(free_bytes) + incoming.get(&number).copied().unwrap_or(0);
-            let replicas = self.places.count(number);
-            Space { number, total_bytes, used_bytes, replicas, of_topic: self.places.count_of_topic(number, topic) }
+            let replicas = self.locations.count(number);
+            Space { number, total_bytes, used_bytes, replicas, of_topic: self.locations.count_of_topic(number, topic) }
         };
         self.online().filter(|disk| holds(disk.known.number)).map(space).collect()
     }
 
     /// The disk for a replica that gets a copy of its records. It fills none beyond `percent`.
-    pub fn disk_for_copy(&self, id: LogId, cordoned: &[String], percent: u64) -> Option<Number> {
-        place(&self.spaces(id.topic, |number| self.accepts(number, cordoned)), self.places.bytes(id), percent)
+    pub(crate) fn disk_for_copy(&self, id: LogId, cordoned: &[String], percent: u64) -> Option<Number> {
+        place(&self.spaces(id.topic, |number| self.accepts(number, cordoned)), self.locations.bytes(id), percent)
     }
 
     /// Whether the disk that an operator has chosen can take a copy of the replica now.
-    pub fn takes_copy(&self, id: LogId, to: Number, cordoned: &[String]) -> bool {
-        self.accepts(to, cordoned) && place(&self.spaces(id.topic, |it| it == to), self.places.bytes(id), 100).is_some()
+    pub(crate) fn takes_copy(&self, id: LogId, to: Number, cordoned: &[String]) -> bool {
+        self.accepts(to, cordoned)
+            && place(&self.spaces(id.topic, |it| it == to), self.locations.bytes(id), 100).is_some()
     }
 
     /// The disk for a new log. Any disk is better than none, and a cordoned one is better than one that may not hold the log.
     pub(super) fn disk_for_new_log(&self, id: LogId, cordoned: &[String]) -> Option<Number> {
-        if let Some(ordered) = self.places.ordered(id).filter(|number| self.accepts(*number, cordoned)) {
+        if let Some(ordered) = self.locations.ordered(id).filter(|number| self.accepts(*number, cordoned)) {
             return Some(ordered);
         }
         let drawbacks = |number: Number| {
             let disk = self.disks.get(&number).filter(|_| self.is_listed(number))?;
-            let is_unfit = disk.room.is_full() || disk.fitness.lasting_lack().is_some();
+            let is_unfit = disk.space.is_full() || disk.fitness.lasting_lack().is_some();
             Some((is_unfit, disk.fitness.failures(), self.is_draining(number), self.is_cordoned(number, cordoned)))
         };
         let fewest = self.online().filter_map(|disk| drawbacks(disk.known.number)).min()?;
@@ -308,13 +309,13 @@ impl State {
     }
 
     /// The disks with former logs of a replica.
-    pub fn former_disks(&self, id: LogId) -> impl Iterator<Item = Number> {
+    pub(crate) fn former_disks(&self, id: LogId) -> impl Iterator<Item = Number> {
         self.former.range((id, 0)..=(id, Number::MAX)).map(|(_, number)| *number)
     }
 
     /// Whether a disk of the replica is offline, and each such disk was given up or has been offline for so long.
     pub fn has_waited(&self, id: LogId, now: Monotonic, wait: Duration) -> bool {
-        let mut offline = self.places.disks(id).iter().filter(|number| !self.is_online(**number)).peekable();
+        let mut offline = self.locations.disks(id).iter().filter(|number| !self.is_online(**number)).peekable();
         offline.peek().is_some()
             && offline.all(|number| self.disks.get(number).is_none_or(|disk| disk.since.monotonic + wait <= now))
     }
@@ -330,7 +331,7 @@ impl State {
 
     /// Whether the operator has given up each offline disk of the replica.
     pub fn is_given_up(&self, id: LogId) -> bool {
-        self.places.disks(id).iter().all(|number| self.is_online(*number) || !self.disks.contains_key(number))
+        self.locations.disks(id).iter().all(|number| self.is_online(*number) || !self.disks.contains_key(number))
     }
 
     /// Removes a disk from the list. Its replicas count as given up. Its path does not become a new disk.
@@ -338,7 +339,7 @@ impl State {
         let path = self.row_of(number).map(|row| row.path.clone());
         self.used_paths.extend(path);
         self.former.retain(|(_, on)| *on != number);
-        self.places.note_change();
+        self.locations.record_change();
         let disk = self.disks.remove(&number);
         self.judge();
         disk

@@ -1,6 +1,6 @@
 //! Ends a move between disks without a write to the disk that is left, so that a full disk can be left.
 //!
-//! A [handover](chronik_core::copies::mark) stores copy roles in both logs. In a *takeover*, the list of the disks
+//! A [handover](chronik_core::copies::role) stores copy roles in both logs. In a *takeover*, the list of the disks
 //! decides instead.
 //!
 //! | Step | A crash leaves |
@@ -14,13 +14,13 @@
 //! The first log is deleted like each former log: when it is redundant.
 
 use crate::engines::copies::Copies;
-use crate::engines::logs::{Found, unmarked};
+use crate::engines::logs::{Found, log_error};
 use crate::engines::paired_log::{NamedLog, PairedLog};
 use crate::engines::pairing::{Pairing, in_words};
-use crate::engines::{LogError, mark};
+use crate::engines::{LogError, role};
 use chronik_core::causes::with_causes;
-use chronik_core::copies::Place;
-use chronik_core::copies::mark::Mark;
+use chronik_core::copies::LogLocation;
+use chronik_core::copies::role::CopyRole;
 use chronik_core::disks::Number;
 use chronik_core::pending::Pending;
 use chronik_core::wal::{Cause, EngineError, Wal, WalError};
@@ -28,22 +28,26 @@ use chronik_runtime::{Runtime, lock};
 use std::time::Duration;
 
 /// Whether a log lacks the space to store a copy role.
-pub(crate) async fn refuses_marks(log: &dyn Wal) -> bool {
+pub(crate) async fn cannot_store_role(log: &dyn Wal) -> bool {
     matches!(Pending::start(|done| log.meta_put(Vec::new(), done)).await, Err(WalError::Full))
 }
 
 impl Copies<'_> {
-    /// Like [`Self::mark_serving`], before a log in this location is created or removed. On a full disk, a log that has
+    /// Like [`Self::put_serving_role`], before a log in this location is created or removed. On a full disk, a log that has
     /// never had a copy role does without one: it is chosen before a copy on another disk.
-    pub(in crate::engines) async fn mark_serving_beside(self, log: &PairedLog, other: &Place) -> Result<(), LogError> {
-        let are_disks = other.disk().is_some() && self.listed().iter().all(|place| place.disk().is_some());
-        match self.mark_serving(log).await {
+    pub(in crate::engines) async fn put_serving_role_beside(
+        self,
+        log: &PairedLog,
+        other: &LogLocation,
+    ) -> Result<(), LogError> {
+        let are_disks = other.disk().is_some() && self.listed().iter().all(|location| location.disk().is_some());
+        match self.put_serving_role(log).await {
             Err(LogError::Engine(EngineError::Full))
-                if are_disks && matches!(mark::read(log).await, Ok(Mark::None)) =>
+                if are_disks && matches!(role::read(log).await, Ok(CopyRole::None)) =>
             {
                 Ok(())
             }
-            marked => marked.map(drop),
+            stored => stored.map(drop),
         }
     }
 
@@ -55,10 +59,10 @@ impl Copies<'_> {
     ) -> Result<(), String> {
         let Self { engines, id } = self;
         let replica = lock(&engines.replicas).get(&id).cloned().ok_or("the replica was deleted")?;
-        let _turn = replica.turn.lock().await;
+        let _guard = replica.exclusive.lock().await;
         let first = log.serving();
-        let (from, to) = first.place.disk().zip(new.place.disk()).ok_or("a log is not on a disk")?;
-        let number = mark::read(&*first.log).await.map_err(|why| in_words(&why))?.number().unwrap_or(0) + 1;
+        let (from, to) = first.location.disk().zip(new.location.disk()).ok_or("a log is not on a disk")?;
+        let number = role::read(&*first.log).await.map_err(|why| in_words(&why))?.number().unwrap_or(0) + 1;
         let ended = || pairing.ended().unwrap_or_default();
         let end = log.begin_takeover().ok_or_else(ended)?;
         let synced = match runtime.timeout(limit, Pending::start(|done| new.log.sync(end, done))).await {
@@ -83,14 +87,14 @@ impl Copies<'_> {
             return Err(why);
         }
         log.unpair();
-        self.leave_behind(&replica, &first.place);
+        self.leave_behind(&replica, &first.location);
         if let Err(why) = self.end_takeover(&*new.log, number).await {
             // No further move may begin with a serving log that has the role of a copy.
             let text = with_causes(&why);
             log.retire(WalError::Failed(Cause::new(why)));
             return Err(text);
         }
-        let _is_repeated = self.record_place().await;
+        let _is_repeated = self.persist_locations().await;
         Ok(())
     }
 
@@ -98,16 +102,16 @@ impl Copies<'_> {
     async fn list_takeover(self, disks: Vec<Number>, number: Option<u64>) -> Result<(), LogError> {
         let Self { engines, id } = self;
         if let Some(mut state) = engines.disk_state() {
-            state.places.change_before_use(id, |entry| {
+            state.locations.change_before_use(id, |entry| {
                 entry.disks = disks;
-                entry.takeover_mark = number;
+                entry.takeover_number = number;
             });
         }
-        self.record_place().await
+        self.persist_locations().await
     }
 
     async fn end_takeover(self, log: &dyn Wal, number: u64) -> Result<(), LogError> {
-        mark::put(Mark::Serves(number), log).await.map_err(|why| unmarked(self.id, why))?;
+        role::put(CopyRole::Serves(number), log).await.map_err(|why| log_error(self.id, why))?;
         self.forget_takeover();
         Ok(())
     }
@@ -115,20 +119,22 @@ impl Copies<'_> {
     fn forget_takeover(self) {
         let Self { engines, id } = self;
         if let Some(mut state) = engines.disk_state() {
-            state.places.change_before_use(id, |entry| entry.takeover_mark = None);
+            state.locations.change_before_use(id, |entry| entry.takeover_number = None);
         }
     }
 
     /// Completes a takeover that was interrupted. `found` are the logs of a replica that is being opened.
     pub(in crate::engines) async fn resume_takeover(self, found: &mut [Found]) -> Result<(), LogError> {
         let Self { engines, id } = self;
-        let Some((disk, number)) = engines.disk_state().and_then(|state| state.places.takeover(id)) else {
+        let Some((disk, number)) = engines.disk_state().and_then(|state| state.locations.takeover(id)) else {
             return Ok(());
         };
-        let Some(log) = found.iter_mut().find(|log| log.named.place == Place::Disk(disk)) else { return Ok(()) };
-        if log.mark == Mark::Copy {
+        let Some(log) = found.iter_mut().find(|log| log.named.location == LogLocation::Disk(disk)) else {
+            return Ok(());
+        };
+        if log.role == CopyRole::Copy {
             self.end_takeover(&*log.named.log, number).await?;
-            log.mark = Mark::Serves(number);
+            log.role = CopyRole::Serves(number);
         } else {
             self.forget_takeover();
         }

@@ -13,7 +13,7 @@ use super::state::{Disk, ROUNDS_PER_TIMEOUT, Row};
 use super::{Directory, DiskSet, Folder};
 use crate::engines::Engines;
 use crate::engines::paired_log::PairedLog;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::identity::{Found, Identity, Known, Verdict};
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::{LogId, TopicId};
@@ -158,7 +158,7 @@ impl DiskSet {
         let disk = Disk::new(known, state.reserved_bytes, runtime.now());
         state.disks.insert(number, disk);
         state.rows[row].found = Found::Disk { identity, has_logs: false };
-        state.places.note_change();
+        state.locations.record_change();
         state.judge();
         Ok(())
     }
@@ -176,12 +176,12 @@ impl Engines {
                 return;
             }
             if count.is_multiple_of(SIZES_EVERY_ROUNDS) && std::mem::take(&mut have_sizes_changed) {
-                lock(&disks.state).places.note_change();
+                lock(&disks.state).locations.record_change();
             }
             let just_tested = self.record_while_testing(disks, round, &runtime).await;
             let mut busy = Vec::new();
-            for (row, turn) in disks.turns.iter().enumerate() {
-                let Ok(turn) = turn.clone().try_lock_owned() else {
+            for (row, visit_lock) in disks.visit_locks.iter().enumerate() {
+                let Ok(visit_lock) = visit_lock.clone().try_lock_owned() else {
                     // Such a test may have begun a moment ago.
                     busy.extend(Some(row).filter(|row| !just_tested.contains(row)));
                     continue;
@@ -189,7 +189,7 @@ impl Engines {
                 let (engines, own_runtime) = (self.clone(), runtime.clone());
                 runtime.spawn(async move {
                     engines.visit(row, &own_runtime).await;
-                    drop(turn);
+                    drop(visit_lock);
                 });
             }
             have_sizes_changed |= self.measure(&busy, &runtime);
@@ -210,8 +210,8 @@ impl Engines {
         });
         let mut tested = BTreeSet::new();
         while runtime.timeout(round, &mut recording).await.is_err() {
-            for (row, turn) in disks.turns.iter().enumerate() {
-                let Ok(turn) = turn.clone().try_lock_owned() else { continue };
+            for (row, visit_lock) in disks.visit_locks.iter().enumerate() {
+                let Ok(visit_lock) = visit_lock.clone().try_lock_owned() else { continue };
                 let online = {
                     let state = lock(&disks.state);
                     state.online_at(row).filter(|_| !state.is_closing)
@@ -223,7 +223,7 @@ impl Engines {
                     if let Some(disks) = &engines.disks {
                         engines.test(disks, row, number, &own_runtime).await;
                     }
-                    drop(turn);
+                    drop(visit_lock);
                 });
             }
         }
@@ -260,7 +260,7 @@ impl Engines {
         let ids = Vec::from_iter(lock(&self.replicas).keys().copied());
         let on_disk = |id: LogId| {
             let log = self.paired_log(id).filter(|log| !log.is_retired())?;
-            Some((id, log.serving().place.disk()?, log))
+            Some((id, log.serving().location.disk()?, log))
         };
         ids.into_iter().filter_map(on_disk).collect()
     }
@@ -277,8 +277,8 @@ impl Engines {
         let mut has_changed = false;
         let was_refusing = std::mem::take(&mut state.refusing);
         for (id, number, log) in logs {
-            has_changed |= state.places.set_bytes(id, log.bytes);
-            if was_refusing.get(&id) == Some(&number) && state.disks.get(&number).is_some_and(Disk::lacks_room) {
+            has_changed |= state.locations.set_bytes(id, log.bytes);
+            if was_refusing.get(&id) == Some(&number) && state.disks.get(&number).is_some_and(Disk::lacks_space) {
                 state.refusing.insert(id, number);
             }
             let sum = progress.entry(number).or_default();
@@ -291,7 +291,7 @@ impl Engines {
                 disk.fitness.measured(disk.device(), state.reserved_bytes, free_inodes);
             }
             disk.fitness.forget_old_failure(now);
-            disk.room.measured(now, disk.device());
+            disk.space.measured(now, disk.device());
             let progress = progress.get(number).copied().unwrap_or(0);
             let is_late = disk.row.is_some_and(|row| busy.contains(&row)) && progress == disk.progress;
             disk.late_rounds = if is_late { disk.late_rounds + 1 } else { 0 };
@@ -299,7 +299,7 @@ impl Engines {
             hung.extend((disk.late_rounds >= ROUNDS_PER_TIMEOUT).then_some(*number));
         }
         let is_gone = |number: &Number| !state.is_listed(*number) && !state.is_online(*number);
-        let is_drained = |number: &Number| state.is_draining(*number) && state.places.count(*number) == 0;
+        let is_drained = |number: &Number| state.is_draining(*number) && state.locations.count(*number) == 0;
         for number in Vec::from_iter(state.disks.keys().copied().filter(is_gone).filter(is_drained)) {
             tracing::info!(
                 path = state.path(number),
@@ -331,7 +331,7 @@ impl Engines {
 
     async fn test(&self, disks: &DiskSet, row: usize, number: Number, runtime: &Runtime) {
         let Some((known, own)) = disks.expected(number) else { return };
-        let Ok(engine) = self.engine(&Place::Disk(number)) else { return };
+        let Ok(engine) = self.engine(&LogLocation::Disk(number)) else { return };
         let mounted = lock(&disks.state).disks.get(&number).and_then(|disk| disk.volume);
         let test = move |directory: &dyn Directory| {
             let folder = open(directory)?;
@@ -353,7 +353,7 @@ impl Engines {
                 let mut state = lock(&disks.state);
                 let reserved_bytes = state.reserved_bytes;
                 let Some(disk) = state.disks.get_mut(&number) else { return };
-                disk.note_test(&counter, usage, free_inodes, reserved_bytes);
+                disk.record_test_result(&counter, usage, free_inodes, reserved_bytes);
                 if let Some(folders) = folders {
                     disk.set_aside = folders;
                 }
@@ -431,9 +431,9 @@ impl Engines {
                         pause,
                         ..Disk::new(known, state.reserved_bytes, runtime.now())
                     };
-                    disk.note_test(&counter, usage, free_inodes, state.reserved_bytes);
+                    disk.record_test_result(&counter, usage, free_inodes, state.reserved_bytes);
                     state.used_paths.insert(path);
-                    state.places.note_change();
+                    state.locations.record_change();
                     state.rows[row].found = in_use;
                     state.judge();
                     Some(state.sort_logs(number, logs))
@@ -446,7 +446,7 @@ impl Engines {
             return logs.map(drop);
         };
         for id in named {
-            lock(&self.replica(id).kept_by).insert(Place::Disk(number));
+            lock(&self.replica(id).kept_by).insert(LogLocation::Disk(number));
         }
         lock(&self.processes.changes).has_new_engine = true;
         Ok(())
@@ -467,13 +467,13 @@ impl Engines {
             if let Some(row) = disk.row.take() {
                 state.rows[row].found = Found::Unreadable(why.clone());
             }
-            let (path, replicas) = (&disk.known.path, state.places.count(number));
+            let (path, replicas) = (&disk.known.path, state.locations.count(number));
             tracing::error!(path, replicas, "a disk is offline, and so are its replicas: {why}");
             let (has_closed, closing) = oneshot::channel::<()>();
             disk.closing = Some(closing);
             state.has_failed = true;
             state.former.retain(|(_, on)| *on != number);
-            state.places.note_change();
+            state.locations.record_change();
             state.judge();
             (engine, has_closed)
         };
@@ -483,8 +483,8 @@ impl Engines {
         }
         self.disks.iter().for_each(|disks| disks.went_offline.notify_waiters());
         runtime.leave_background_job_behind();
-        self.forget_strays_in(&Place::Disk(number));
-        lock(&self.processes.changes).restarted.insert(Place::Disk(number).to_string());
+        self.forget_strays_in(&LogLocation::Disk(number));
+        lock(&self.processes.changes).restarted.insert(LogLocation::Disk(number).to_string());
         runtime.spawn(async move {
             let _its_logs_have_failed = engine.close().await;
             drop(has_closed);

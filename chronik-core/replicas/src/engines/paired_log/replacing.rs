@@ -19,8 +19,8 @@
 //! Steps 1 and 2 together, step 4, and a handover exclude each other.
 
 use super::{Changes, PairedLog, Second};
-use crate::engines::mark::INCOMPLETE;
 use crate::engines::pairing::in_words;
+use crate::engines::role::INCOMPLETE;
 use bytes::Bytes;
 use chronik_core::ids::Offset;
 use chronik_core::pending::Pending;
@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::sync::{MutexGuard, OwnedMutexGuard};
 
 /// How long the copy may take to store its flag. The compaction of all logs waits meanwhile.
-const MARK_WITHIN: Duration = Duration::from_secs(2);
+const FLAG_WITHIN: Duration = Duration::from_secs(2);
 /// How long a replacement waits for a handover, which writes four copy roles. The compaction of all logs waits
 /// meanwhile.
 const HANDOVER_WITHIN: Duration = Duration::from_secs(10);
@@ -49,7 +49,7 @@ pub(super) struct Replacements {
     /// No new compaction begins.
     is_paused: bool,
     /// Why the copy could not be flagged as incomplete. Nothing that is read from now on may be written to it.
-    pub mark_failure: Option<String>,
+    pub flag_failure: Option<String>,
 }
 
 /// The smallest range that includes both.
@@ -64,21 +64,21 @@ pub(crate) fn joined(earlier: Option<Range<Offset>>, range: Range<Offset>) -> Ra
 pub(super) struct CopyLog {
     log: Arc<dyn Wal>,
     /// `None` if that is unknown.
-    is_marked: Option<bool>,
+    is_flagged: Option<bool>,
 }
 
 impl CopyLog {
     /// Durable on return.
-    async fn set_mark(&mut self, is_marked: bool, runtime: &Runtime) -> Result<(), String> {
-        if self.is_marked == Some(is_marked) {
+    async fn set_flag(&mut self, is_flagged: bool, runtime: &Runtime) -> Result<(), String> {
+        if self.is_flagged == Some(is_flagged) {
             return Ok(());
         }
-        self.is_marked = None;
-        let entries = vec![(INCOMPLETE.to_owned(), is_marked.then_some(Bytes::from_static(b"compaction")))];
-        match runtime.timeout(MARK_WITHIN, Pending::start(|done| self.log.meta_put(entries, done))).await {
-            Ok(Ok(())) => self.is_marked = Some(is_marked),
+        self.is_flagged = None;
+        let entries = vec![(INCOMPLETE.to_owned(), is_flagged.then_some(Bytes::from_static(b"compaction")))];
+        match runtime.timeout(FLAG_WITHIN, Pending::start(|done| self.log.meta_put(entries, done))).await {
+            Ok(Ok(())) => self.is_flagged = Some(is_flagged),
             Ok(Err(why)) => return Err(format!("it has not stored a value: {}", in_words(&why))),
-            Err(_) => return Err(format!("it has not stored a value within {} s", MARK_WITHIN.as_secs())),
+            Err(_) => return Err(format!("it has not stored a value within {} s", FLAG_WITHIN.as_secs())),
         }
         Ok(())
     }
@@ -104,20 +104,20 @@ pub(crate) struct BetweenReplacements<'a> {
 
 impl BetweenReplacements<'_> {
     /// Sets the log that is flagged as incomplete before each replacement. No other future log may be written.
-    pub fn set_copy(&mut self, log: Option<Arc<dyn Wal>>) {
-        *self.copy = log.map(|log| CopyLog { log, is_marked: None });
-        lock(self.changes).replacements.mark_failure = None;
+    pub(crate) fn set_copy(&mut self, log: Option<Arc<dyn Wal>>) {
+        *self.copy = log.map(|log| CopyLog { log, is_flagged: None });
+        lock(self.changes).replacements.flag_failure = None;
     }
 
     /// Whether [`PairedLog::take_missed`] would return offsets.
-    pub fn has_missed(&self) -> bool {
+    pub(crate) fn has_missed(&self) -> bool {
         lock(self.changes).replacements.missed.is_some()
     }
 
     /// Removes the flag [`INCOMPLETE`] from a copy that was compared after its last replacement.
-    pub async fn mark_complete(&mut self, runtime: &Runtime) -> Result<(), String> {
+    pub(crate) async fn clear_incomplete(&mut self, runtime: &Runtime) -> Result<(), String> {
         match &mut *self.copy {
-            Some(copy) => copy.set_mark(false, runtime).await,
+            Some(copy) => copy.set_flag(false, runtime).await,
             None => Ok(()),
         }
     }
@@ -185,10 +185,10 @@ impl PairedLog {
             return Err(WalError::Io(Cause::new(format!("its change of engines has not ended within {seconds} s"))));
         };
         if let Some(written) = &mut *copy
-            && let Err(why) = written.set_mark(true, runtime).await
+            && let Err(why) = written.set_flag(true, runtime).await
         {
             // First, so that no pairing begins after the next step.
-            lock(&self.changes).replacements.mark_failure = Some(why.clone());
+            lock(&self.changes).replacements.flag_failure = Some(why.clone());
             if let Second::Paired(_, pairing) = &self.logs().second {
                 pairing.end(why);
             }
@@ -204,8 +204,8 @@ impl PairedLog {
 
     /// Why the copy could not be flagged as incomplete. Ask after reading this log, and before writing the result to
     /// the copy.
-    pub(crate) fn mark_failure(&self) -> Option<String> {
-        lock(&self.changes).replacements.mark_failure.clone()
+    pub(crate) fn flag_failure(&self) -> Option<String> {
+        lock(&self.changes).replacements.flag_failure.clone()
     }
 
     /// A range with all offsets that were replaced since the last call.

@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 async fn open(engine: &dyn WalEngine) -> NamedLog {
     let id = LogId { topic: TopicId([7; 16]), partition: 0 };
     let log = engine.open(id, OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 1 << 20 }).await;
-    NamedLog::new(Place::Engine(String::new()), log.expect("a new log"))
+    NamedLog::new(LogLocation::Engine(String::new()), log.expect("a new log"))
 }
 
 fn run(base: i64) -> Run {
@@ -48,7 +48,7 @@ async fn truncated_offsets_do_not_count_as_held_by_both_logs() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_log_never_lacks_a_received_file() {
+async fn a_future_log_never_lacks_a_received_file() {
     for commits_first in [true, false] {
         let home = tempfile::tempdir().expect("a directory");
         let options =
@@ -79,7 +79,7 @@ async fn a_second_log_never_lacks_a_received_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_log_never_misses_a_compaction_that_was_not_announced() {
+async fn a_future_log_never_misses_a_compaction_that_was_not_announced() {
     for commits_first in [true, false] {
         let home = tempfile::tempdir().expect("a directory");
         let engine = SegmentEngine::start(home.path().to_owned(), SegmentOptions::default()).expect("starts");
@@ -104,7 +104,7 @@ async fn a_second_log_never_misses_a_compaction_that_was_not_announced() {
 }
 
 #[tokio::test]
-async fn a_copy_that_cannot_be_marked_during_its_copying_is_not_paired() {
+async fn a_copy_that_cannot_be_flagged_during_its_copying_is_not_paired() {
     let runtime = Runtime::tokio_without_writes(Clock::start());
     let log = PairedLog::new(open(&MemoryEngine::new(1 << 20)).await);
     let engine = FailingEngine::new(Arc::new(MemoryEngine::new(1 << 20)));
@@ -113,7 +113,7 @@ async fn a_copy_that_cannot_be_marked_during_its_copying_is_not_paired() {
     engine.failures.writes_of_values.store(true, Ordering::Relaxed);
     log.collect();
     let _announced = log.announce_replacement(&runtime).await.expect("the compaction continues");
-    assert!(log.mark_failure().is_some());
+    assert!(log.flag_failure().is_some());
     assert!(log.pair(copy, 0, (runtime, true, Arc::default())).is_none());
 }
 

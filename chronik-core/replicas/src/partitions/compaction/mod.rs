@@ -25,7 +25,7 @@ use chronik_core::metadata::Topic;
 use chronik_core::time::{Monotonic, Timestamp};
 use chronik_core::wal::{Cause, SegmentInfo, WalError};
 use chronik_runtime::lock;
-use chronik_runtime::metrics::{CompactionObstacle, CompactionSample};
+use chronik_runtime::metrics::{CompactionBlocker, CompactionSample};
 use log::{CompactError, Compacted};
 use pace::Pace;
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,14 +103,14 @@ struct State {
 
 impl State {
     /// Forgets what may be wrong if the log was truncated, handed over or opened again since.
-    fn note_replica(&mut self, replica: &Arc<Partition>, truncations: u64, handovers: u64) {
+    fn record_replica(&mut self, replica: &Arc<Partition>, truncations: u64, handovers: u64) {
         let is_same_replica = std::ptr::eq(self.replica.as_ptr(), Arc::as_ptr(replica));
         if !is_same_replica || self.truncations != truncations || self.handovers != handovers {
             (self.replica, self.truncations) = (Arc::downgrade(replica), truncations);
             if std::mem::replace(&mut self.handovers, handovers) != handovers {
                 // A failure may have been that of the former engine.
                 self.retry_at = None;
-                self.sample.obstacle = None;
+                self.sample.blocker = None;
             }
             (self.progress, self.requested, self.unreadable) = (None, None, None);
         }
@@ -208,7 +208,7 @@ impl Compactions {
         match runtime.tasks().named(TASK).on(partition.topic(), partition.index()).attempt(work).await {
             Ok(result) => result.ok(),
             Err(panicked) => {
-                self.note_failure(partition, &WalError::Io(Cause::new(panicked)).into(), runtime.monotonic());
+                self.record_failure(partition, &WalError::Io(Cause::new(panicked)).into(), runtime.monotonic());
                 None
             }
         }
@@ -254,7 +254,7 @@ impl Compactions {
                 continue;
             }
             if !rules.is_supported {
-                self.note_unsupported(partition);
+                self.record_unsupported(partition);
                 continue;
             }
             let Some(assessed) = self.watched(partition, self.assess(partition, rules)).await else { continue };
@@ -266,15 +266,15 @@ impl Compactions {
                     chosen = Some(due);
                 }
                 Ok(_) => {}
-                Err(why) => self.note_failure(partition, &CompactError::Log(why), partition.runtime().monotonic()),
+                Err(why) => self.record_failure(partition, &CompactError::Log(why), partition.runtime().monotonic()),
             }
         }
         chosen
     }
 
-    fn note_unsupported(&self, partition: &Partition) {
+    fn record_unsupported(&self, partition: &Partition) {
         let is_new = self.with(partition.id(), |state| {
-            state.sample.obstacle.replace(CompactionObstacle::Engine) != Some(CompactionObstacle::Engine)
+            state.sample.blocker.replace(CompactionBlocker::Engine) != Some(CompactionBlocker::Engine)
         });
         if is_new {
             tracing::warn!(
@@ -291,7 +291,7 @@ impl Compactions {
         let (id, truncations) = (partition.id(), partition.truncations());
         let handovers = partition.handovers();
         let known = self.with(id, |state| {
-            state.note_replica(partition, truncations, handovers);
+            state.record_replica(partition, truncations, handovers);
             state.progress
         });
         let mut progress = match known {
@@ -327,12 +327,12 @@ impl Compactions {
         let (is_paused, is_damaged) = (partition.is_compaction_paused(), partition.damage_list().holds(id));
         let may_try = self.with(id, |state| {
             if !is_damaged && std::mem::take(&mut state.awaits_repair) {
-                (state.retry_at, state.sample.obstacle) = (None, None);
+                (state.retry_at, state.sample.blocker) = (None, None);
             }
             state.progress = Some(progress);
             state.sample.dirty_ratio = extent.dirty_ratio();
             if state.unreadable.is_some_and(|at| at < status.log_start) {
-                (state.unreadable, state.sample.obstacle) = (None, None);
+                (state.unreadable, state.sample.blocker) = (None, None);
             }
             !is_paused && state.unreadable.is_none() && state.retry_at.is_none_or(|at| at <= now.monotonic)
         });
@@ -354,7 +354,7 @@ impl Compactions {
             state.due_since = is_due.then(|| state.due_since.unwrap_or(now.monotonic));
             if !is_due && may_try {
                 // An earlier attempt may have failed, but there is nothing to repeat.
-                state.sample.obstacle = None;
+                state.sample.blocker = None;
             }
         });
         if !is_due || !may_try {
@@ -390,7 +390,7 @@ impl Compactions {
                 self.with(id, |state| {
                     state.sample.last_run = Some(now.wall);
                     state.sample.saved_bytes += saved_bytes;
-                    state.sample.obstacle = None;
+                    state.sample.blocker = None;
                     (state.retry_at, state.due_since, state.overdue_at) = (None, None, None);
                 });
                 tracing::info!(
@@ -402,11 +402,11 @@ impl Compactions {
                     "the log was compacted"
                 );
             }
-            Err(why) => self.note_failure(&partition, &why, now.monotonic),
+            Err(why) => self.record_failure(&partition, &why, now.monotonic),
         }
     }
 
-    fn note_failure(&self, partition: &Arc<Partition>, why: &CompactError, now: Monotonic) {
+    fn record_failure(&self, partition: &Arc<Partition>, why: &CompactError, now: Monotonic) {
         // The topic is being deleted, or the log was reopened.
         if partition.is_closed() {
             return;
@@ -424,19 +424,19 @@ impl Compactions {
         };
         let awaits_repair =
             matches!(why, CompactError::Log(WalError::Corrupt { .. })) && partition.damage_list().is_served();
-        let obstacle =
-            if unreadable.is_some() { CompactionObstacle::UnreadableBatch } else { CompactionObstacle::Storage };
+        let blocker =
+            if unreadable.is_some() { CompactionBlocker::UnreadableBatch } else { CompactionBlocker::Storage };
         let is_new = self.with(partition.id(), |state| {
             (state.unreadable, state.retry_at, state.overdue_at) = (unreadable, Some(now + RETRY_DELAY), None);
             // A request begins again.
             (state.progress, state.requested) = (None, None);
             state.awaits_repair = awaits_repair;
             // A truncation is no blocker.
-            !matches!(why, CompactError::Truncated) && state.sample.obstacle.replace(obstacle) != Some(obstacle)
+            !matches!(why, CompactError::Truncated) && state.sample.blocker.replace(blocker) != Some(blocker)
         });
         if is_new {
-            let what = match obstacle {
-                CompactionObstacle::UnreadableBatch => "the log is not compacted any more, and keeps all records",
+            let what = match blocker {
+                CompactionBlocker::UnreadableBatch => "the log is not compacted any more, and keeps all records",
                 _ => "the log could not be compacted; retrying every minute",
             };
             let (topic, index, why) = (partition.topic(), partition.index(), with_causes(why));

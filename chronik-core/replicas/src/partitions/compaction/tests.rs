@@ -1,6 +1,6 @@
 //! Compactions of one log that is truncated, or fails.
 
-mod second_logs;
+mod future_logs;
 
 use super::log::{CompactError, compact};
 use super::*;
@@ -116,8 +116,8 @@ impl Log {
         }
     }
 
-    fn obstacle(&self) -> Option<CompactionObstacle> {
-        self.compactions.sample(LogId::default(), self.clock.now().monotonic).and_then(|sample| sample.obstacle)
+    fn blocker(&self) -> Option<CompactionBlocker> {
+        self.compactions.sample(LogId::default(), self.clock.now().monotonic).and_then(|sample| sample.blocker)
     }
 }
 
@@ -161,7 +161,7 @@ async fn a_log_that_is_truncated_after_it_was_chosen_is_chosen_again() {
     log.put("aef").await;
     log.put("g").await;
     log.compact(chosen).await;
-    assert_eq!((log.keys().await.as_str(), log.obstacle()), ("aaefg", None), "the former choice is void");
+    assert_eq!((log.keys().await.as_str(), log.blocker()), ("aaefg", None), "the former choice is void");
     log.compact_all().await;
     assert_eq!(log.keys().await, "aefg");
 }
@@ -196,8 +196,8 @@ async fn markers_of_a_truncated_log_are_not_forgotten() {
     let log = Log::open().await;
     let producer = ProducerId(7);
     let first = Unverified { producer, epoch: 0, sequence: 0, enlists: true };
-    let mut turn = log.partition.turn(first).expect("the transaction begins");
-    let verified = turn.ready(|| async { Ok(()) }).await.expect("verified");
+    let mut permit = log.partition.permit(first).expect("the transaction begins");
+    let verified = permit.ready(|| async { Ok(()) }).await.expect("verified");
     let mut builder = Builder::new(log.clock.wall()).idempotent(producer, 0, 0).transactional();
     builder.push(&RecordOut { key: Some(b"a"), ..RecordOut::default() });
     log.append(builder, AppendOptions { acks: Acks::All, verified, epoch: None }).await;
@@ -240,10 +240,10 @@ async fn damaged_batches_are_found_and_not_copied() {
     // The blocker ends with the damage, and not only with the next attempt.
     log.table.totals().damage.serve();
     log.compact_all().await;
-    assert_eq!(log.obstacle(), Some(CompactionObstacle::Storage));
+    assert_eq!(log.blocker(), Some(CompactionBlocker::Storage));
     log.table.totals().damage.forget(log.partition.id());
     assert!(log.choose().await.is_some(), "it is tried again at once");
-    assert_eq!(log.obstacle(), None);
+    assert_eq!(log.blocker(), None);
 }
 
 #[tokio::test]
@@ -252,10 +252,10 @@ async fn a_log_whose_progress_cannot_be_read_is_reported() {
     log.put("aa").await;
     log.engine.failures.reads_of_values.store(true, Ordering::Relaxed);
     log.compact_all().await;
-    assert_eq!(log.obstacle(), Some(CompactionObstacle::Storage));
+    assert_eq!(log.blocker(), Some(CompactionBlocker::Storage));
     log.engine.failures.reads_of_values.store(false, Ordering::Relaxed);
     log.compact_all().await;
-    assert_eq!((log.obstacle(), log.keys().await.as_str()), (None, "a"));
+    assert_eq!((log.blocker(), log.keys().await.as_str()), (None, "a"));
 }
 
 #[tokio::test]
@@ -313,8 +313,8 @@ async fn the_last_record_before_an_open_transaction_stays() {
     log.delete(&["b"]).await;
     let producer = ProducerId(7);
     let first = Unverified { producer, epoch: 0, sequence: 0, enlists: true };
-    let mut turn = log.partition.turn(first).expect("the transaction begins");
-    let verified = turn.ready(|| async { Ok(()) }).await.expect("verified");
+    let mut permit = log.partition.permit(first).expect("the transaction begins");
+    let verified = permit.ready(|| async { Ok(()) }).await.expect("verified");
     let mut builder = Builder::new(log.clock.wall()).idempotent(producer, 0, 0).transactional();
     builder.push(&RecordOut { key: Some(b"t"), value: Some(b"v"), ..RecordOut::default() });
     log.append(builder, AppendOptions { acks: Acks::All, verified, epoch: None }).await;

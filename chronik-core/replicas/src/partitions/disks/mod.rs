@@ -1,7 +1,7 @@
 //! What the node does with its disks, and what operators can ask of them. [`crate::engines::disks`] watches them.
 //!
 //! - `refills`: fills the replicas of offline disks again, removes the logs that they have left, and promotes those.
-//! - `moves`: decides which replicas move between disks. [`super::second_logs`] copies them.
+//! - `moves`: decides which replicas move between disks. [`super::future_logs`] copies them.
 //! - `orders`: the commands of operators. `report`: the state for them.
 //!
 //! A node with only its data directory has no task for this. It reports that directory as its one disk.

@@ -3,8 +3,8 @@
 use super::Disks;
 use crate::engines::copies::Copies;
 use crate::engines::disks::state::{State, is_among};
-use crate::engines::notes::DISKS;
-use chronik_core::copies::Place;
+use crate::engines::state_files::DISKS;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::{LogId, NodeId};
 use chronik_core::metadata::Image;
@@ -83,7 +83,7 @@ impl Disks {
             return Err(Refusal::Cordoned);
         }
         if topic.config.storage == BUILT_IN && topic.config.second_engine.is_none() {
-            self.with_state(|state| state.places.change(id, |entry| entry.ordered = Some(number)));
+            self.with_state(|state| state.locations.change(id, |entry| entry.ordered = Some(number)));
         } else if self.are_several() && !is_there {
             return Err(Refusal::OtherEngine);
         }
@@ -101,10 +101,10 @@ impl Disks {
         }
         self.with_state(|state| {
             state.disks.entry(number).and_modify(|disk| disk.known.is_draining = is_draining);
-            state.places.note_change();
+            state.locations.record_change();
             if !state.is_draining(number) {
-                let State { moves, places, .. } = state;
-                moves.retain(|id, _| places.disks(*id).first() != Some(&number) || places.ordered(*id).is_some());
+                let State { moves, locations, .. } = state;
+                moves.retain(|id, _| locations.disks(*id).first() != Some(&number) || locations.ordered(*id).is_some());
             }
         });
         self.record().await
@@ -115,21 +115,21 @@ impl Disks {
         let (Some(number), Some((_, image))) = (self.find(path)?.1, self.engines().metadata()) else {
             return Ok(Vec::new());
         };
-        let on_disk = self.with_state(|state| Vec::from_iter(state.places.on(number)));
+        let on_disk = self.with_state(|state| Vec::from_iter(state.locations.on(number)));
         Ok(on_disk.into_iter().filter_map(|id| self.as_only_copy(&image, id, number)).collect())
     }
 
     fn as_only_copy(&self, image: &Image, id: LogId, number: Number) -> Option<String> {
         let state = image.replica_of(self.node, id)?;
         let serving = Copies::of(self.engines(), id).serving();
-        let is_served_elsewhere = serving.is_some_and(|log| log.place.disk() != Some(number));
+        let is_served_elsewhere = serving.is_some_and(|log| log.location.disk() != Some(number));
         let may_be_ahead = state.comparison.awaited.contains(&self.node);
         // A replica stays eligible while its disk is offline.
         let lacks_log = |node: NodeId| image.broker(node).is_some_and(|it| it.offline.binary_search(&id).is_ok());
         let is_other = |node: &NodeId| *node != self.node && !lacks_log(*node);
         let has_other = !may_be_ahead && state.isr.iter().chain(&state.elr).any(is_other);
-        let topic = image.existing_or_kept(id.topic).filter(|_| !is_served_elsewhere && !has_other)?;
-        let deleted = if image.kept_topic(id.topic).is_some() { " (deleted)" } else { "" };
+        let topic = image.existing_or_soft_deleted(id.topic).filter(|_| !is_served_elsewhere && !has_other)?;
+        let deleted = if image.soft_deleted_topic(id.topic).is_some() { " (deleted)" } else { "" };
         Some(format!("{}-{}{deleted}", topic.name, id.partition))
     }
 
@@ -210,7 +210,7 @@ impl Disks {
             state.remove(number).and_then(|disk| disk.engine)
         };
         tracing::warn!(path, "a disk was forgotten");
-        self.engines().forget_strays_in(&Place::Disk(number));
+        self.engines().forget_strays_in(&LogLocation::Disk(number));
         if let Some(engine) = engine {
             self.table.runtime().spawn(async move { drop(engine.close().await) });
         }
@@ -220,7 +220,7 @@ impl Disks {
 
 /// An online disk may be forgotten only without logs.
 fn check_unused(state: &State, path: &str, number: Number) -> Result<(), String> {
-    let logs = state.places.count(number) + state.former.iter().filter(|(_, on)| *on == number).count();
+    let logs = state.locations.count(number) + state.former.iter().filter(|(_, on)| *on == number).count();
     if state.is_online(number) && (logs > 0 || state.moves.values().any(|running| running.to == number)) {
         return Err(format!("{path} is online, and has {logs} logs. Run `chronik disk drain` first"));
     }

@@ -3,7 +3,7 @@
 use super::Disks;
 use crate::engines::copies::Copies;
 use crate::engines::disks::state::{State, is_among};
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::disks::fitness::Lack;
 use chronik_core::disks::{DATA_DIRECTORY, DiskState, Number};
 use chronik_core::ids::LogId;
@@ -39,7 +39,7 @@ pub struct DiskReport {
     /// Online and offline ones. Those in other engines count for the data directory.
     pub replicas: Vec<LogId>,
     /// How many of them belong to deleted topics that can be restored.
-    pub kept: usize,
+    pub soft_deleted: usize,
     pub log_bytes: u64,
     /// The copies of moves, and the former logs of replicas.
     pub copies: usize,
@@ -85,7 +85,7 @@ impl DiskReport {
             free_bytes: None,
             file_system: None,
             replicas: Vec::new(),
-            kept: 0,
+            soft_deleted: 0,
             log_bytes: 0,
             copies: 0,
             set_aside: Vec::new(),
@@ -105,12 +105,13 @@ impl DiskReport {
         self.is_listed = state.is_listed(number);
         self.is_draining = state.is_draining(number);
         self.is_cordoned |= self.is_draining;
-        self.left_to_drain = state.places.count(number) + state.former.iter().filter(|(_, on)| *on == number).count();
+        self.left_to_drain =
+            state.locations.count(number) + state.former.iter().filter(|(_, on)| *on == number).count();
         if state.is_online(number) {
-            self.is_full = disk.room.is_full();
+            self.is_full = disk.space.is_full();
             self.lack = disk.fitness.lack();
-            let is_ordered = |id: &LogId| !self.is_draining && state.places.ordered(*id) == Some(number);
-            self.ordered = state.places.on(number).filter(is_ordered).count();
+            let is_ordered = |id: &LogId| !self.is_draining && state.locations.ordered(*id) == Some(number);
+            self.ordered = state.locations.on(number).filter(is_ordered).count();
             self.total_bytes = disk.usage.device_total_bytes;
             self.free_bytes = disk.usage.device_free_bytes;
             self.file_system = disk.file_system;
@@ -125,7 +126,8 @@ impl State {
     /// The target of a replica's move, and a report without its source and its progress.
     fn move_for_report(&self, log: LogId, cordoned: &[String]) -> Option<(Number, MoveReport)> {
         let running = self.moves.get(&log);
-        let to = self.places.ordered(log).or(running.map(|it| it.to)).filter(|to| self.places.disks(log) != [*to])?;
+        let to =
+            self.locations.ordered(log).or(running.map(|it| it.to)).filter(|to| self.locations.disks(log) != [*to])?;
         let running = running.filter(|it| it.to == to);
         let failure = match running {
             Some(running) => running.failure.clone(),
@@ -137,7 +139,7 @@ impl State {
             from: String::new(),
             to: self.path(to)?.to_owned(),
             is_running: running.is_some(),
-            bytes: self.places.bytes(log),
+            bytes: self.locations.bytes(log),
             copied_bytes: 0,
             offset_lag: 0,
             failure,
@@ -167,10 +169,10 @@ impl Disks {
     pub fn report(&self) -> Vec<DiskReport> {
         let cordoned = self.engines().cordoned();
         let assigned = self.table.assigned_logs();
-        let mut kept = self.table.kept.logs();
+        let mut soft_deleted = self.table.soft_deleted.logs();
         // The log of a restored topic stays among them until it is open.
-        kept.retain(|id| assigned.binary_search(id).is_err());
-        let replicas = assigned.into_iter().chain(kept.iter().copied());
+        soft_deleted.retain(|id| assigned.binary_search(id).is_err());
+        let replicas = assigned.into_iter().chain(soft_deleted.iter().copied());
         let Some(mut all) = self.engines().disk_state().map(|state| state.rows_for_report(&self.data_dir, &cordoned))
         else {
             let usage = self.engines().usage();
@@ -183,7 +185,7 @@ impl Disks {
                 free_bytes: usage.device_free_bytes,
                 left_to_drain: replicas.len(),
                 replicas,
-                kept: kept.len(),
+                soft_deleted: soft_deleted.len(),
                 log_bytes: usage.bytes,
                 ..DiskReport::new(&self.data_dir, DiskState::Online, None, &cordoned)
             }];
@@ -199,10 +201,10 @@ impl Disks {
                 continue;
             };
             disk.replicas.push(id);
-            disk.kept += usize::from(kept.contains(&id));
+            disk.soft_deleted += usize::from(soft_deleted.contains(&id));
             if number.is_some() {
                 disk.copies = disk.copies.saturating_sub(1);
-                disk.log_bytes += self.with_state(|state| state.places.bytes(id));
+                disk.log_bytes += self.with_state(|state| state.locations.bytes(id));
             }
         }
         all
@@ -211,8 +213,8 @@ impl Disks {
     /// `None` if the replica has no log yet, or has it in another engine.
     fn disk_of(&self, id: LogId) -> Option<Number> {
         match self.engines().paired_log(id).filter(|log| !log.is_retired()) {
-            Some(log) => log.serving().place.disk(),
-            None => self.with_state(|state| state.places.disks(id).first().copied()),
+            Some(log) => log.serving().location.disk(),
+            None => self.with_state(|state| state.locations.disks(id).first().copied()),
         }
     }
 
@@ -226,7 +228,7 @@ impl Disks {
                 .unwrap_or_default()
         });
         let strays = self.engines().strays().into_iter().map(|(id, _)| id);
-        let here = strays.filter(|id| Copies::of(self.engines(), *id).listed().contains(&Place::Disk(number)));
+        let here = strays.filter(|id| Copies::of(self.engines(), *id).listed().contains(&LogLocation::Disk(number)));
         folders.extend(here.map(|id| id.to_string()));
         folders.extend(self.table.totals().removed.has_files_on(number).then(|| removed::DIRECTORY.to_owned()));
         folders
@@ -242,7 +244,7 @@ impl Disks {
     pub fn moves(&self) -> Vec<MoveReport> {
         let cordoned = self.engines().cordoned();
         let wanted = self.with_state(|state| {
-            Vec::from_iter(state.places.iter().filter_map(|(id, _)| state.move_for_report(id, &cordoned)))
+            Vec::from_iter(state.locations.iter().filter_map(|(id, _)| state.move_for_report(id, &cordoned)))
         });
         let mut moves = Vec::new();
         for (to, report) in wanted {
@@ -251,7 +253,7 @@ impl Disks {
                 continue;
             }
             let offsets = self.table.get(log.topic, log.partition).map_or(0, |it| it.log_state().end.0);
-            let progress = self.table.second_logs.copied(log).filter(|_| report.is_running);
+            let progress = self.table.future_logs.copied(log).filter(|_| report.is_running);
             let (copied_bytes, offset_lag) = progress.unwrap_or((0, offsets));
             moves.push(MoveReport { from: self.path_of(log), copied_bytes, offset_lag, ..report });
         }
@@ -269,7 +271,7 @@ impl Disks {
     pub fn awaiting_refill(&self) -> Vec<LogId> {
         let mut waiting = self.with_state(|state| {
             let is_lost = |numbers: &[Number]| numbers.iter().any(|number| !state.disks.contains_key(number));
-            Vec::from_iter(state.places.iter().filter(|(_, entry)| is_lost(&entry.disks)).map(|(id, _)| id))
+            Vec::from_iter(state.locations.iter().filter(|(_, entry)| is_lost(&entry.disks)).map(|(id, _)| id))
         });
         waiting.retain(|id| self.table.is_out_of_service(*id));
         waiting

@@ -116,7 +116,7 @@ pub async fn run(
             _ = rounds.tick() => {
                 for (id, began) in running.extract_if(.., |_, began| *began + VISIT_MAX <= runtime.monotonic()) {
                     if let Some(partition) = table.get(id.topic, id.partition) {
-                        totals.failures.note(&partition, "its storage engine does not answer".to_owned(), began);
+                        totals.failures.record(&partition, "its storage engine does not answer".to_owned(), began);
                     }
                 }
                 let (before, has_evicted) = (current, evicts);

@@ -23,7 +23,7 @@ pub struct Failures(Mutex<BTreeMap<LogId, (Monotonic, String, String)>>);
 
 impl Failures {
     /// Logs a new reason, and returns the time of the first failure.
-    pub(super) fn note(&self, partition: &Partition, why: String, now: Monotonic) -> Monotonic {
+    pub(super) fn record(&self, partition: &Partition, why: String, now: Monotonic) -> Monotonic {
         let (topic, index, mut all) = (partition.topic(), partition.index(), lock(&self.0));
         let (since, _, last) =
             all.entry(partition.id()).or_insert_with(|| (now, format!("{topic}-{index}"), String::new()));
@@ -70,7 +70,7 @@ impl Visit<'_> {
         // A full disk may have refused the markers.
         partition.end_after_restore();
         let expires_at = self.forget_producers(known, now);
-        known.unsaved.note(partition.uncheckpointed_bytes(), now.monotonic);
+        known.unsaved.record(partition.uncheckpointed_bytes(), now.monotonic);
         if known.retry_at.is_none_or(|at| at <= now.monotonic) {
             known.retry_at = self.report(self.trim_and_save(known, now).await, now.monotonic);
         }
@@ -85,10 +85,10 @@ impl Visit<'_> {
     async fn trim_and_save(&self, known: &mut Known, now: Now) -> Result<(), WalError> {
         let partition = &self.partition;
         if let Some(start) = partition.take_failed_trim() {
-            partition.trim_after_leader(start).await.inspect_err(|_| partition.note_failed_trim())?;
+            partition.trim_after_leader(start).await.inspect_err(|_| partition.record_failed_trim())?;
         }
-        let retained = retain_if_outdated((partition, &self.table.kept), &self.rules, known, now.wall).await;
-        known.unsaved.note(partition.uncheckpointed_bytes(), now.monotonic);
+        let retained = retain_if_outdated((partition, &self.table.soft_deleted), &self.rules, known, now.wall).await;
+        known.unsaved.record(partition.uncheckpointed_bytes(), now.monotonic);
         // A checkpoint also stores the high watermark: at the next start, a log that ends below it has lost committed records.
         if known.unsaved.due_at(self.unsaved).is_some_and(|at| at <= now.monotonic)
             && partition.save_checkpoint().await?
@@ -106,7 +106,7 @@ impl Visit<'_> {
             failures.end(self.partition.id());
             return None;
         };
-        let since = failures.note(&self.partition, with_causes(&failure), now);
+        let since = failures.record(&self.partition, with_causes(&failure), now);
         Some(now + (now.0.saturating_sub(since.0) / 10).min(RETRY_PAUSE_MAX))
     }
 

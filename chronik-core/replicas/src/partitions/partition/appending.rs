@@ -4,7 +4,7 @@ use super::completions::WRITING;
 use super::{AckReceiver, Partition};
 use crate::partitions::ack_latency::{AckSampleSlot, AppendedBatch};
 use chronik_core::batch::{CheckedBatch, HEADER_BYTES, Header};
-use chronik_core::driver::{AppendError, Found, Placed};
+use chronik_core::driver::{AppendError, AppendInfo, Found};
 use chronik_core::ids::{LeaderEpoch, ProducerId};
 use chronik_core::partition::leader::{Acks, Leader};
 use chronik_core::partition::producers::{self, MarkerRequest, Verdict};
@@ -42,7 +42,7 @@ impl Partition {
         batch: CheckedBatch,
         options: impl Into<AppendOptions>,
         now: Now,
-    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
+    ) -> Result<(AppendInfo, Option<AckReceiver>), AppendError> {
         self.append_measured(&AckSampleSlot::default(), batch, options, now)
     }
 
@@ -53,7 +53,7 @@ impl Partition {
         batch: CheckedBatch,
         options: impl Into<AppendOptions>,
         now: Now,
-    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
+    ) -> Result<(AppendInfo, Option<AckReceiver>), AppendError> {
         let AppendOptions { acks, verified, epoch } = options.into();
         let is_sampled = acks != Acks::None && self.ack_sampler.is_due(now.monotonic);
         let request = if is_sampled { slot.arrival() } else { None }.map(|arrival| (arrival, Instant::now()));
@@ -65,15 +65,15 @@ impl Partition {
                 (Some(sender), Some(receiver))
             }
         };
-        let (placed, ack_sample, outward, sync_deadline) = {
+        let (info, ack_sample, outward, sync_deadline) = {
             let mut driver = lock(&self.driver);
             let is_outdated = epoch.is_some_and(|epoch| epoch != driver.status().epoch);
-            let placed = match is_outdated {
+            let info = match is_outdated {
                 true => Err(AppendError::NotLeader),
                 false => driver.append_verified(batch, acks, verified, key, now),
             };
-            let placed = match placed {
-                Ok(placed) => placed,
+            let info = match info {
+                Ok(info) => info,
                 Err(why) => {
                     drop(driver);
                     if let AppendError::Log(Refused::Failed) = why {
@@ -84,8 +84,8 @@ impl Partition {
                 }
             };
             let ack_sample = match (request, driver.leader()) {
-                (Some((arrival, checked)), Some(leader)) if placed.found == Found::New => {
-                    let Placed { base_offset: base, next_offset, .. } = placed;
+                (Some((arrival, checked)), Some(leader)) if info.found == Found::New => {
+                    let AppendInfo { base_offset: base, next_offset, .. } = info;
                     let appended = AppendedBatch { arrival, checked, base, next_offset, acks };
                     self.ack_sampler.begin(now.monotonic, appended, leader, self.context.node)
                 }
@@ -93,9 +93,9 @@ impl Partition {
             };
             self.observe(&driver);
             let sync_deadline = driver.leader().and_then(Leader::sync_deadline);
-            (placed, ack_sample, self.send(driver.take_host_effects()), sync_deadline)
+            (info, ack_sample, self.send(driver.take_host_effects()), sync_deadline)
         };
-        if placed.found == Found::New {
+        if info.found == Found::New {
             self.count_appended(&header);
         }
         self.run_effects(outward, false);
@@ -104,7 +104,7 @@ impl Partition {
         if let Some(ack_sample) = ack_sample {
             slot.put(ack_sample);
         }
-        Ok((placed, receiver))
+        Ok((info, receiver))
     }
 
     #[inline]
@@ -123,16 +123,16 @@ impl Partition {
         batch: CheckedBatch,
         acks: Acks,
         now: Now,
-    ) -> Result<Option<(Placed, Option<AckReceiver>)>, AppendError> {
+    ) -> Result<Option<(AppendInfo, Option<AckReceiver>)>, AppendError> {
         if !batch.header().is_idempotent() {
             return Ok(None);
         }
         let (sender, receiver) = (acks != Acks::None).then(oneshot::channel).unzip();
-        let placed = self.change_at(now, |driver, now| match driver.producers().check_sequence(batch.header()) {
+        let info = self.change_at(now, |driver, now| match driver.producers().check_sequence(batch.header()) {
             Ok(Verdict::New) | Err(_) => Ok(None),
             Ok(_) => driver.append_verified(batch, acks, None, sender, now).map(Some),
         });
-        Ok(placed.map_err(|why| self.refusal(why))?.map(|placed| (placed, receiver)))
+        Ok(info.map_err(|why| self.refusal(why))?.map(|info| (info, receiver)))
     }
 
     /// Ends a producer's transaction. The receiver gets the result when the marker is committed. Call [`Partition::write`]
@@ -142,17 +142,17 @@ impl Partition {
         request: &MarkerRequest,
         epoch: Option<LeaderEpoch>,
         now: Now,
-    ) -> Result<(Placed, Option<AckReceiver>), AppendError> {
+    ) -> Result<(AppendInfo, Option<AckReceiver>), AppendError> {
         let (sender, receiver) = oneshot::channel();
-        let placed = self.change_at(now, |driver, now| {
+        let info = self.change_at(now, |driver, now| {
             if epoch.is_some_and(|epoch| epoch != driver.status().epoch) {
                 return Err(AppendError::NotLeader);
             }
             driver.append_marker(request, Some(sender), now)
         });
-        let placed = placed.map_err(|why| self.refusal(why))?;
+        let info = info.map_err(|why| self.refusal(why))?;
         self.add_uncheckpointed(HEADER_BYTES as u64);
-        Ok((placed, Some(receiver)))
+        Ok((info, Some(receiver)))
     }
 
     /// Whether this replica has appended a producer's batch since it was opened. Takes no lock.
@@ -176,7 +176,7 @@ impl Partition {
     /// The reason for the caller whose append was refused.
     pub(super) fn refusal(&self, why: AppendError) -> AppendError {
         if let AppendError::Log(Refused::Full) = why {
-            self.report_no_room();
+            self.report_no_space();
         }
         if self.is_closed() { AppendError::NotLeader } else { why }
     }

@@ -35,7 +35,7 @@ impl Partition {
     }
 
     /// Stores up to where the log was compacted, unless it was truncated since [`Partition::truncations`] had this value.
-    pub async fn save_compacted(&self, progress: Progress, truncations: u64) -> Result<(), WalError> {
+    pub(crate) async fn save_compacted(&self, progress: Progress, truncations: u64) -> Result<(), WalError> {
         let _guard = self.saving.lock().await;
         if self.truncations() != truncations || self.is_closed() {
             return Ok(());
@@ -45,7 +45,7 @@ impl Partition {
     }
 
     /// Whether the nodes store and exchange the end of the removed tombstones.
-    pub(super) fn notes_tombstone_removals(&self) -> bool {
+    pub(super) fn records_tombstone_removals(&self) -> bool {
         self.engines().is_some_and(|engines| engines.has_release(RELEASE_0_6))
     }
 
@@ -61,7 +61,7 @@ impl Partition {
         let image = self.engines().and_then(|engines| engines.metadata()).map(|(_, image)| image);
         let state = image.as_ref().and_then(|image| image.partition(self.id.topic, self.id.partition));
         // Such a replica would not learn that it has missed one.
-        if state.is_some_and(|state| state.isr.len() < state.replicas.len()) && !self.notes_tombstone_removals() {
+        if state.is_some_and(|state| state.isr.len() < state.replicas.len()) && !self.records_tombstone_removals() {
             return Some(Offset::ZERO);
         }
         lock(&self.driver).tombstones_needed_from(self.runtime().monotonic())
@@ -74,7 +74,7 @@ impl Partition {
         mut removal: Removal,
         truncations: u64,
     ) -> Result<Option<TombstoneRemoval>, WalError> {
-        if !self.notes_tombstone_removals() {
+        if !self.records_tombstone_removals() {
             removal.end = Offset::ZERO;
         }
         let guard = TombstoneRemoval(self.clone());
@@ -114,7 +114,7 @@ impl Partition {
     }
 
     /// `None` while the log is being truncated.
-    pub fn producer_history(&self) -> Option<ProducerHistory> {
+    pub(crate) fn producer_history(&self) -> Option<ProducerHistory> {
         lock(&self.driver).settled_producers().map(ProducerHistory::of)
     }
 

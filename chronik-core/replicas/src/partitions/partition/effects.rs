@@ -49,7 +49,7 @@ impl Partition {
                 HostEffect::Acknowledge { key } => drop(key.send(Ok(()))),
                 HostEffect::Abandon { key, why } => drop(key.send(Err(why))),
                 HostEffect::WatermarkAdvanced { .. } => wake = true,
-                HostEffect::NoRoom => self.report_no_room(),
+                HostEffect::NoSpace => self.report_no_space(),
                 // Sent by [`Self::send`].
                 HostEffect::Send { .. } | HostEffect::SendWithPermit { .. } => {}
                 HostEffect::Cut(cut) => {
@@ -58,7 +58,7 @@ impl Partition {
                 }
                 HostEffect::Unreadable { offset, is_corrupt } => {
                     self.context.totals.damage.report(self.id, offset, is_corrupt);
-                    self.context.totals.damage.note_waiting_follower(self.id);
+                    self.context.totals.damage.record_waiting_follower(self.id);
                     if self.listed.retries_reads.swap(true, Ordering::SeqCst) {
                         continue;
                     }
@@ -78,7 +78,7 @@ impl Partition {
                     self.context.runtime.spawn(async move {
                         if partition.trim_after_leader(upto).await.is_err() {
                             // The maintenance repeats it, and reports the reason.
-                            partition.note_failed_trim();
+                            partition.record_failed_trim();
                         }
                     });
                 }
@@ -151,10 +151,10 @@ impl Partition {
         }
     }
 
-    pub(super) fn report_no_room(&self) {
+    pub(super) fn report_no_space(&self) {
         self.context.totals.refusing.add_once(self.id, &self.has_refused);
-        if self.engines().is_none_or(|engines| engines.note_refusal(self.id, self.context.runtime.monotonic())) {
-            self.context.no_room.notify_one();
+        if self.engines().is_none_or(|engines| engines.record_refusal(self.id, self.context.runtime.monotonic())) {
+            self.context.no_space.notify_one();
         }
     }
 }

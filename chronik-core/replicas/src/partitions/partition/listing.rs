@@ -21,7 +21,7 @@ pub(super) struct Listed {
     for_watermark: AtomicBool,
     /// [`PartitionDriver::waits_since`] in microseconds, or zero. An engine that hangs may hold the lock of the driver.
     waits_since_us: AtomicU64,
-    /// See [`chronik_core::vitals::release`].
+    /// See [`chronik_core::outlier::release`].
     is_released: AtomicBool,
     /// One timer repeats the failed reads for all followers.
     pub retries_reads: AtomicBool,
@@ -45,7 +45,7 @@ impl Partition {
     }
 
     /// Since when the replica waits for its log. It is listed again while it does.
-    pub fn check_wait(&self) -> Option<Monotonic> {
+    pub(crate) fn check_wait(&self) -> Option<Monotonic> {
         self.listed.as_waiting.store(false, Ordering::SeqCst);
         let since_us = Some(self.listed.waits_since_us.load(Ordering::SeqCst)).filter(|us| *us > 0)?;
         self.context.totals.waiting.add_once(self.id, &self.listed.as_waiting);
@@ -143,7 +143,7 @@ impl Partition {
         self.has_trim_failed.swap(false, Ordering::SeqCst).then(|| lock(&self.driver).follower()?.wanted_start())?
     }
 
-    pub(in crate::partitions) fn note_failed_trim(&self) {
+    pub(in crate::partitions) fn record_failed_trim(&self) {
         self.has_trim_failed.store(true, Ordering::SeqCst);
         self.wake_maintenance();
     }

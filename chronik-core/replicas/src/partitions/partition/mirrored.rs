@@ -15,7 +15,7 @@ const COPIES_AT_ONCE: usize = 256;
 
 impl Partition {
     /// To be called before the replica gets the role of the same metadata.
-    pub fn set_mirrored(&self, mirrored: Option<MirroredLog>) {
+    pub(crate) fn set_mirrored(&self, mirrored: Option<MirroredLog>) {
         *lock(&self.mirrored) = mirrored;
     }
 
@@ -25,7 +25,7 @@ impl Partition {
 
     /// Lowers an offset up to which records are to be compacted, so that a return finds all that it needs. Call it
     /// after reading the ends of the log: the topic may be switched in between.
-    pub fn sparing_way_back(&self, upto: Offset) -> Offset {
+    pub(crate) fn sparing_way_back(&self, upto: Offset) -> Offset {
         self.mirrored().and_then(|log| log.kept_from).map_or(upto, |kept_from| upto.min(kept_from))
     }
 

@@ -72,19 +72,19 @@ async fn trim_missed(replica: Weak<Partition>, runtime: Runtime) {
             }
             partition.trims().reads_missed.store(false, Ordering::SeqCst);
             // The maintenance makes the trims that the leader has asked for meanwhile.
-            return partition.note_failed_trim();
+            return partition.record_failed_trim();
         };
         let (id, topic) = (partition.id, partition.topic().to_owned());
         drop(partition);
-        let covered = match uploads {
-            Some(uploads) => uploads.covered(id, &topic, missed.clone()).await,
+        let redundant_end = match uploads {
+            Some(uploads) => uploads.redundant_end(id, &topic, missed.clone()).await,
             None => missed.start,
         };
         let mut has_advanced = false;
-        if let Some(partition) = replica.upgrade().filter(|_| covered > missed.start)
+        if let Some(partition) = replica.upgrade().filter(|_| redundant_end > missed.start)
             && let Some(still_missed) = partition.missed_trim()
         {
-            let trimmed = partition.trim(covered.min(still_missed.end)).await;
+            let trimmed = partition.trim(redundant_end.min(still_missed.end)).await;
             has_advanced = trimmed.is_ok_and(|start| start > missed.start);
         }
         if has_advanced {

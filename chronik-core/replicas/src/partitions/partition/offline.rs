@@ -23,7 +23,7 @@ impl Partition {
     }
 
     /// Whether the replica may be offline. Cheaper than [`Self::is_offline`].
-    pub fn may_be_offline(&self) -> bool {
+    pub(crate) fn may_be_offline(&self) -> bool {
         self.may_be_offline.load(Ordering::Acquire)
     }
 
@@ -124,7 +124,7 @@ impl Partition {
 
     /// Reports the segments that were missing when the log was opened. An only copy that lacks its first ones begins after them
     /// for clients, so that new consumers get the other records.
-    pub(in crate::partitions) fn note_missing_segments(&self, is_only_copy: bool) {
+    pub(in crate::partitions) fn record_missing_segments(&self, is_only_copy: bool) {
         let missing = joined(repairable(&*self.log).map(|log| log.missing()).unwrap_or_default());
         missing.iter().for_each(|range| self.report_unreadable(range.start));
         // A coordinator would serve a part of its state, and the store may have the records.

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::remote::{Head, Pointer};
-use chronik_core::remote::cover::Cover;
+use chronik_core::remote::redundancy::Redundancy;
 use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -34,7 +34,7 @@ pub(super) struct UploadedGap {
 #[derive(Default)]
 pub struct Trims {
     /// Locked during a trim, and while objects are read.
-    pub cover: tokio::sync::Mutex<Cover>,
+    pub redundancy: tokio::sync::Mutex<Redundancy>,
     /// The generation of the store when the maintenance last got its rules.
     pub generation: AtomicU32,
     /// The end of a trim that waits for its redundancy check.
@@ -61,14 +61,14 @@ pub trait Uploaded: Send + Sync {
     async fn unreadable(&self, log: LogId, offsets: Range<Offset>) -> Unreadable;
 
     /// The offset below which a follower may delete these local records. A failure is reported in the status.
-    async fn covered(&self, log: LogId, topic: &str, offsets: Range<Offset>) -> Offset;
+    async fn redundant_end(&self, log: LogId, topic: &str, offsets: Range<Offset>) -> Offset;
 
     /// Ends the report of such a failure.
     fn forget_missed_trim(&self, log: LogId);
 }
 
 impl Partition {
-    pub(super) async fn uncovered_below(&self, upto: Offset) -> Unreadable {
+    pub(super) async fn not_redundant_below(&self, upto: Offset) -> Unreadable {
         let Some(uploads) = self.context.totals.uploads.get().and_then(Weak::upgrade) else {
             return Unreadable::default();
         };
@@ -81,7 +81,7 @@ impl Partition {
         self.trims.get_or_init(Arc::default)
     }
 
-    pub fn set_tier(&self, tier: Option<Pointer>) {
+    pub(crate) fn set_tier(&self, tier: Option<Pointer>) {
         let before = std::mem::replace(&mut *lock(&self.tier), tier);
         self.is_tiered.store(tier.is_some(), Ordering::Release);
         if before != tier {
@@ -119,7 +119,7 @@ impl Partition {
     }
 
     /// Extends or replaces the [`UploadedGap`].
-    pub fn note_uploaded_gap(&self, offsets: Range<Offset>) {
+    pub fn record_uploaded_gap(&self, offsets: Range<Offset>) {
         let Source::Remote(Head { generation, .. }) = self.source(offsets.end) else { return };
         match &mut *lock(&self.uploaded_gap) {
             Some(gap) if gap.generation == generation && gap.offsets.end == offsets.start => {

@@ -79,7 +79,7 @@ impl Partition {
         };
         if let Cut::All { start, .. } = cut {
             let upto = offsets.as_ref().map_or(*start, |kept| kept.start);
-            let Unreadable { lost, unexamined } = self.uncovered_below(upto).await;
+            let Unreadable { lost, unexamined } = self.not_redundant_below(upto).await;
             for offsets in lost {
                 self.copy_aside(offsets, "the leader lacks them, and the object store has lost them", NODE_BYTES_MAX)
                     .await?;
@@ -145,7 +145,7 @@ impl Partition {
         let progress = Progress::cut(compacted.as_deref(), *end);
         entries.extend(progress.map(|it| (progress::META_KEY.to_owned(), Some(Bytes::from(it.encode())))));
         let may_be_compacted = progress.is_some() || self.may_be_compacted_beyond(*end);
-        if matches!(cut, Cut::From(_)) && may_be_compacted && self.notes_tombstone_removals() {
+        if matches!(cut, Cut::From(_)) && may_be_compacted && self.records_tombstone_removals() {
             // The values that the truncated records had replaced are gone, so the log is stale.
             let unchanged = || stored.as_deref().and_then(Checkpoint::decode).unwrap_or_default();
             let removed_end = &mut checkpoint.get_or_insert_with(unchanged).removed_tombstones_end;

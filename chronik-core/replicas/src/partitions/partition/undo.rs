@@ -3,7 +3,7 @@
 use super::Partition;
 use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, Offset};
-use chronik_core::metadata::undo::{Hidden, Marks};
+use chronik_core::metadata::undo::{Hidden, UndoState};
 use chronik_core::partition::checkpoint::Checkpoint;
 use chronik_core::partition::outcomes::Outcomes;
 use chronik_core::pending::Pending;
@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Partition {
-    pub fn set_marks(&self, marks: Marks, outcomes: Arc<Outcomes>) {
+    pub(crate) fn set_undo_state(&self, undo_state: UndoState, outcomes: Arc<Outcomes>) {
         // Before the undo state, which makes them apply.
         *lock(&self.outcomes) = outcomes;
-        let before = std::mem::replace(&mut *lock(&self.marks), marks);
-        self.hides.store(marks.hidden.is_some(), Ordering::Release);
-        if before.hidden != marks.hidden {
+        let before = std::mem::replace(&mut *lock(&self.undo_state), undo_state);
+        self.hides.store(undo_state.hidden.is_some(), Ordering::Release);
+        if before.hidden != undo_state.hidden {
             self.context.totals.hiding.add(self.id);
             self.wake_watchers();
         }
@@ -30,7 +30,7 @@ impl Partition {
 
     /// The status for clients: the log starts after the hidden records.
     pub(super) fn without_hidden(&self, stored: ReplicaStatus) -> ReplicaStatus {
-        let hidden = lock(&self.marks).hidden;
+        let hidden = lock(&self.undo_state).hidden;
         let log_start = self.start_after(hidden, &stored);
         ReplicaStatus { log_start, last_stable_offset: stored.last_stable_offset.max(log_start), ..stored }
     }
@@ -45,7 +45,7 @@ impl Partition {
     }
 
     /// An estimate of the space that the hidden records use.
-    pub fn hidden_bytes(&self) -> u64 {
+    pub(crate) fn hidden_bytes(&self) -> u64 {
         if !self.hides.load(Ordering::Acquire) {
             return 0;
         }
@@ -65,7 +65,7 @@ impl Partition {
     /// On the leader, ends the transactions that were open when the topic was deleted, and aborts those that were open when it
     /// ceased to follow its source. Call it until it has succeeded.
     pub fn end_after_restore(self: &Arc<Self>) {
-        let Marks { restored, formerly_restored, .. } = *lock(&self.marks);
+        let UndoState { restored, formerly_restored, .. } = *lock(&self.undo_state);
         if let Some(restored) = restored {
             let outcomes = lock(&self.outcomes).clone();
             if let Some(former) = formerly_restored {
@@ -97,7 +97,7 @@ impl Partition {
 
     /// Like [`Partition::close`], if the log stays. Returns the checkpoint for [`Partition::close_log`], and the offset below
     /// which other replicas rely on this one.
-    pub(in crate::partitions) fn close_to_keep(self: &Arc<Self>) -> (Option<Checkpoint>, Offset) {
+    pub(in crate::partitions) fn close_to_soft_delete(self: &Arc<Self>) -> (Option<Checkpoint>, Offset) {
         self.closed.store(true, Ordering::Release);
         let last = self.change(|driver, now| {
             let checkpoint = (self.uncheckpointed_bytes() > 0).then(|| driver.checkpoint()).flatten();

@@ -24,7 +24,7 @@ pub(super) struct Refill {
 
 impl PartitionTable {
     /// A damaged log was replaced or truncated, and now ends at `from`.
-    pub(in crate::partitions) fn note_refill(&self, wanted: &Assignment, from: Offset) {
+    pub(in crate::partitions) fn record_refill(&self, wanted: &Assignment, from: Offset) {
         let Part::Follow { unclean_epoch, uncompared_epoch, .. } = wanted.role_change.part else { return };
         let Some(committed) = self.totals().watermarks.get(wanted.id) else { return };
         if Some(committed.epoch) < unclean_epoch.max(uncompared_epoch) {
@@ -37,7 +37,7 @@ impl PartitionTable {
 
 impl Keeper<'_> {
     /// Compares the replicas that are in sync again.
-    pub async fn check_refills(&self, table: &PartitionTable) {
+    pub(crate) async fn check_refills(&self, table: &PartitionTable) {
         let mut refills = lock(&self.removed.refills).clone();
         for log in refills.keys().filter(|log| !table.is_assigned(**log)) {
             lock(&self.removed.refills).remove(log);

@@ -191,7 +191,7 @@ async fn the_limits_of_bytes_do_not_apply_while_a_fifth_of_the_disk_stays_free()
         node.keeper().within(node_bytes_max).keep(&*node.log, range(0)).await.expect("the log works");
         assert_eq!(node.named().last().map(String::as_str), Some(last));
     }
-    assert!(has_room_to_spare((100, 30), 10) && !has_room_to_spare((100, 30), 11));
+    assert!(has_ample_space((100, 30), 10) && !has_ample_space((100, 30), 11));
 }
 
 #[tokio::test(start_paused = true)]

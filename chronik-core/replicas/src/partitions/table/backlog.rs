@@ -128,12 +128,12 @@ impl PartitionTable {
     fn apply(&self, partition: &Arc<Partition>, wanted: Assignment) {
         // The engines are closed at a stop, so a move would only fail.
         if !self.is_stopping.load(Ordering::Relaxed) {
-            self.second_logs.assign(&wanted, partition);
+            self.future_logs.assign(&wanted, partition);
         }
-        partition.set_marks(wanted.marks, wanted.outcomes.clone());
+        partition.set_undo_state(wanted.undo_state, wanted.outcomes.clone());
         partition.set_tier(wanted.tier);
         partition.set_mirrored(wanted.mirrored);
-        partition.note_missing_segments(wanted.is_only_copy);
+        partition.record_missing_segments(wanted.is_only_copy);
         partition.apply_role(self.unless_promoted(wanted.id, wanted.role_change));
         // The change may end the reason for which a higher value stays stored.
         partition.list_watermark();
@@ -173,7 +173,7 @@ impl PartitionTable {
     fn remove_for_deletion(&self, id: LogId) {
         let tiered = self.get(id.topic, id.partition).filter(|partition| partition.tier().is_some());
         if tiered.is_some_and(|partition| partition.has_followed_trims()) {
-            Copies::of(&self.engines, id).note_followed_trims();
+            Copies::of(&self.engines, id).record_followed_trims();
         }
         self.remove(id);
     }
@@ -217,11 +217,11 @@ impl PartitionTable {
     }
 
     async fn delete_log(&self, storage: &str, id: LogId) -> Result<(), LogError> {
-        if let Some(kept) = self.kept.get(id) {
-            kept.abandon().await;
+        if let Some(soft_deleted) = self.soft_deleted.get(id) {
+            soft_deleted.abandon().await;
         }
         let deleted = self.engines.delete(storage, id).await;
-        self.kept.forget(id);
+        self.soft_deleted.forget(id);
         deleted
     }
 
@@ -328,15 +328,15 @@ mod tests {
             Arc::new(PartitionTable::new(Arc::new(Engines::only("memory", engine.clone())), context(Clock::start())));
         let all = [0, 1, 2].map(|partition| Assignment { id: LogId { partition, ..LogId::default() }, ..assignment() });
         assert!(table.assign(all.to_vec()).await.is_empty());
-        let [deleted, kept, reopened] = all;
+        let [deleted, soft_deleted, reopened] = all;
         let round = (table.assigning.lock().await, table.claim(&[reopened.id]));
         table.delete_soon("memory", vec![deleted.id]).now_or_never().expect("it does not wait");
-        table.keep(vec![kept.clone()], false).now_or_never().expect("it does not wait");
+        table.soft_delete(vec![soft_deleted.clone()], false).now_or_never().expect("it does not wait");
         let mut waiting = Box::pin(table.delete_soon("memory", vec![reopened.id]));
         assert_eq!(((&mut waiting).now_or_never(), table.len()), (None, 1));
         drop(round);
         waiting.await;
         table.wait_for_backlog().await;
-        assert_eq!((table.len(), engine.list().await.expect("listed")), (0, vec![kept.id]));
+        assert_eq!((table.len(), engine.list().await.expect("listed")), (0, vec![soft_deleted.id]));
     }
 }

@@ -1,14 +1,14 @@
-//! What [`crate::partitions::disks`] and [`crate::partitions::remains`] need of the table.
+//! What [`crate::partitions::disks`] and [`crate::partitions::quarantine`] need of the table.
 
 use super::backlog::report;
 use super::opening::Opening;
 use super::{Assignment, PartitionTable};
 use crate::engines::copies::Copies;
-use crate::engines::remains::Folder;
-use crate::engines::spares::Relocation;
+use crate::engines::quarantine::Folder;
+use crate::engines::stale_copies::Relocation;
 use crate::engines::{LogError, Unsynced};
 use chronik_core::causes::with_causes;
-use chronik_core::copies::Place;
+use chronik_core::copies::LogLocation;
 use chronik_core::copies::choice::Replica;
 use chronik_core::disks::Number;
 use chronik_core::driver::{Part, RoleChange};
@@ -43,7 +43,7 @@ impl PartitionTable {
             |id: &LogId| image.replica_of(node, *id).is_some_and(|state| state.isr.iter().any(|other| *other != node));
         logs.extend(refusing.into_iter().flatten().filter(has_successor));
         if self.engines.disk_state().is_some() {
-            logs.extend(self.kept.logs().into_iter().filter(|id| self.engines.lacks_disk(*id)));
+            logs.extend(self.soft_deleted.logs().into_iter().filter(|id| self.engines.lacks_disk(*id)));
         }
         logs.sort_unstable();
         logs.dedup();
@@ -57,8 +57,8 @@ impl PartitionTable {
     }
 
     /// Whether the log of a deleted topic is known to be missing, or lacks its disk.
-    pub fn lacks_kept_log(&self, id: LogId) -> bool {
-        self.kept.is_missing(id) || self.engines.lacks_disk(id)
+    pub fn lacks_soft_deleted_log(&self, id: LogId) -> bool {
+        self.soft_deleted.is_missing(id) || self.engines.lacks_disk(id)
     }
 
     /// Lets a replica of an offline disk continue on these, if nothing depends on its records or they are given up.
@@ -79,7 +79,7 @@ impl PartitionTable {
         (disk, start): (Number, Offset),
         replica: &Replica,
     ) -> Result<(), LogError> {
-        Copies::of(&self.engines, id).prepare(&Place::Disk(disk), start).await?;
+        Copies::of(&self.engines, id).prepare(&LogLocation::Disk(disk), start).await?;
         if replica.is_only_copy {
             self.refill(id, vec![disk], true).await;
             return Ok(());
@@ -92,21 +92,22 @@ impl PartitionTable {
 
     /// Lets a replica with a promoted log follow another leader, with its log on these disks.
     pub(in crate::partitions) async fn end_promotion(&self, id: LogId, disks: Vec<Number>) {
-        let choose = |_: &Assignment| self.engines.disk_state()?.places.promoted_from(id).map(|_| Relocation::Refill);
+        let choose =
+            |_: &Assignment| self.engines.disk_state()?.locations.promoted_from(id).map(|_| Relocation::Refill);
         self.relocate(id, disks, choose, "another node leads, so the promotion of a stale copy has ended").await;
     }
 
     /// Lets the promoted log of a replica stay.
     pub(in crate::partitions) fn confirm_promotion(&self, id: LogId) {
         if let Some(mut state) = self.engines.disk_state() {
-            state.places.change(id, |entry| entry.promoted_from = None);
+            state.locations.change(id, |entry| entry.promoted_from = None);
         }
     }
 
     /// The role with what only this node knows. A promoted log may lead, but follows no leader: it may have missed the deletion
     /// of keys.
     pub(super) fn unless_promoted(&self, id: LogId, mut role: RoleChange) -> RoleChange {
-        if self.engines.disk_state().is_some_and(|state| state.places.promoted_from(id).is_some()) {
+        if self.engines.disk_state().is_some_and(|state| state.locations.promoted_from(id).is_some()) {
             match &mut role.part {
                 Part::Follow { leader, .. } => *leader = None,
                 Part::Lead { .. } => self.confirm_promotion(id),
@@ -145,7 +146,7 @@ impl PartitionTable {
         };
         self.totals().damage.forget(id);
         // If its topic was restored, the new log need not reach as far as the soft-deleted one.
-        self.kept.forget(id);
+        self.soft_deleted.forget(id);
         Copies::of(&self.engines, id).relocate(disks, why).await;
         tracing::warn!(topic = wanted.topic, partition = id.partition, "{message}");
         self.retry_now(id);
@@ -190,16 +191,16 @@ impl PartitionTable {
     }
 
     /// Starts the task that moves an open replica, unless it runs.
-    pub fn follow_move(&self, id: LogId) {
+    pub(crate) fn follow_move(&self, id: LogId) {
         let _in_order = lock(&self.backlog);
         let wanted = lock(&self.wanted).get(&id).cloned();
         if let Some((wanted, partition)) = wanted.zip(self.get(id.topic, id.partition)) {
-            self.second_logs.assign(&wanted, &partition);
+            self.future_logs.assign(&wanted, &partition);
         }
     }
 
     /// The same for a deleted topic, whose log is open only for its move. Takes and returns that log. `None`: the move has ended.
-    pub async fn follow_kept_move(
+    pub(crate) async fn follow_soft_deleted_move(
         &self,
         id: LogId,
         image: &Image,
@@ -208,10 +209,12 @@ impl PartitionTable {
         let _guard = self.assigning.lock().await;
         // A restored replica has taken the log over, or the log was deleted.
         let is_free = !self.is_assigned(id) && !self.is_stopping.load(Ordering::Relaxed);
-        let Some((kept, topic)) = self.kept.get(id).zip(image.kept_topic(id.topic)).filter(|_| is_free) else {
+        let Some((soft_deleted, topic)) =
+            self.soft_deleted.get(id).zip(image.soft_deleted_topic(id.topic)).filter(|_| is_free)
+        else {
             return Ok(None);
         };
-        kept.settle(&self.engines, id, self.runtime().wall()).await;
+        soft_deleted.settle(&self.engines, id, self.runtime().wall()).await;
         let config = &topic.config;
         // Former logs are compared with the open log.
         if self.engines.is_settled(id, &config.storage) && Copies::of(&self.engines, id).former().is_empty() {
@@ -229,7 +232,7 @@ impl PartitionTable {
                 opened.map_err(|why| with_causes(&why))?
             }
         };
-        self.second_logs.assign_kept(id, topic);
+        self.future_logs.assign_soft_deleted(id, topic);
         Ok(Some(log))
     }
 }

@@ -19,7 +19,7 @@ pub(super) struct OfflineReports {
 }
 
 impl OfflineReports {
-    pub fn set_recorded(&mut self, logs: BTreeSet<LogId>) {
+    pub(crate) fn set_recorded(&mut self, logs: BTreeSet<LogId>) {
         self.withdrawn.retain(|id| logs.contains(id));
         self.recorded = logs;
     }

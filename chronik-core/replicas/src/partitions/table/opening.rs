@@ -1,15 +1,15 @@
 //! Opens one log and recovers its state. A damaged log is replaced if the metadata allows it.
 
 use super::former_end::FormerEnd;
-use super::kept::KeptLog;
 use super::reopening::Reopen;
+use super::soft_deleted::SoftDeletedLog;
 use super::{Assignment, OpenError};
 use crate::engines::checkpoints::Saved;
 use crate::engines::copies::Copies;
-use crate::engines::notes::{CREATED_LOGS, LOST_ENDS};
-use crate::engines::remains::Reason;
+use crate::engines::quarantine::Reason;
+use crate::engines::state_files::{CREATED_LOGS, LOST_ENDS};
 use crate::engines::{Engines, LogError, LostEnd, Unsynced};
-use crate::partitions::damage::{PLACES_MAX, note_skipped};
+use crate::partitions::damage::{DAMAGED_RANGES_MAX, record_skipped};
 use crate::partitions::lost_records;
 use crate::partitions::recovery::{self, RecoverError};
 use chronik_core::batch::{Batch, batches};
@@ -85,7 +85,7 @@ pub(super) async fn open_log(
     engines: Arc<Engines>,
     wanted: Assignment,
     how: Opening,
-    kept: Option<Arc<KeptLog>>,
+    soft_deleted: Option<Arc<SoftDeletedLog>>,
     Terms { may_lack_records, awaits_repair, has_intact_leader, mut reason, is_stale }: Terms,
     now: Timestamp,
 ) -> Result<Opened, OpenError> {
@@ -97,8 +97,8 @@ pub(super) async fn open_log(
             let opened = open_existing(&engines, wanted, now).await?;
             return if opened.recovered.is_damaged() { follow_from_end(&engines, opened).await } else { Ok(opened) };
         }
-        Opening::Existing => Some(match kept {
-            Some(kept) => kept.open(&engines, wanted.clone(), now).await,
+        Opening::Existing => Some(match soft_deleted {
+            Some(soft_deleted) => soft_deleted.open(&engines, wanted.clone(), now).await,
             None => open_existing(&engines, wanted.clone(), now).await,
         }),
     };
@@ -120,7 +120,7 @@ pub(super) async fn open_log(
         };
         tracing::error!(error = &failure as &dyn std::error::Error, "the log is damaged");
         if let OpenError::Engine { source: LogError::Stray { .. }, .. } = failure {
-            reason = Reason::Uncovered;
+            reason = Reason::NotRedundant;
         }
     }
     if is_stale {
@@ -180,9 +180,9 @@ impl Assignment {
         OpenError::Engine { topic: self.topic.clone(), index: self.id.partition, source: why.into() }
     }
 
-    fn unwritten(&self, note: &str, why: io::Error) -> OpenError {
+    fn unwritten(&self, file_name: &str, why: io::Error) -> OpenError {
         self.failure(EngineError::Io {
-            doing: format!("writing {note} in the data directory"),
+            doing: format!("writing {file_name} in the data directory"),
             source: Cause::new(why),
         })
     }
@@ -207,7 +207,7 @@ async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<d
     let gives_up_end = may_give_up_end && engines.orders.serve_copies.contains(&topic);
     let failure = |why| wanted.failure(why);
     let (mut opened, mut is_truncated) = (open().await, engines.lost_end(wanted.id).is_some());
-    for _ in 0..PLACES_MAX {
+    for _ in 0..DAMAGED_RANGES_MAX {
         let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_mut() else { break };
         let salvage = |truncates| engines.salvage(wanted.id, *offset, truncates);
         if salvage(false).await.map_err(failure)? {
@@ -329,7 +329,7 @@ pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Ti
             recovering = recovery::recover_skipping(saved(), Some(&mut skipping)).await?;
         }
         if let Some(unknown) = skipping.unknown.take().filter(|_| !is_final) {
-            note_skipped(&*log, unknown).await.map_err(RecoverError::Log)?;
+            record_skipped(&*log, unknown).await.map_err(RecoverError::Log)?;
         }
         Ok(recovering)
     };

@@ -2,7 +2,7 @@
 
 use super::{Assignment, OpenError, PartitionTable};
 use crate::engines::LogError;
-use crate::engines::remains::Reason;
+use crate::engines::quarantine::Reason;
 use crate::partitions::Partition;
 use chronik_core::causes::with_causes;
 use chronik_core::driver::Part;
@@ -86,7 +86,7 @@ impl PartitionTable {
         (asked_in == epoch && (is_intact || self.runtime().monotonic() < until)).then_some(is_intact)
     }
 
-    pub fn note_leader(&self, id: LogId, epoch: LeaderEpoch, is_intact: bool, until: Monotonic) {
+    pub fn record_leader(&self, id: LogId, epoch: LeaderEpoch, is_intact: bool, until: Monotonic) {
         if self.is_assigned(id) {
             lock(&self.retries).leaders.insert(id, (epoch, is_intact, until));
         }
@@ -115,7 +115,7 @@ impl PartitionTable {
             {
                 Reason::Replaced
             }
-            _ => Reason::Uncovered,
+            _ => Reason::NotRedundant,
         }
     }
 
@@ -165,9 +165,9 @@ impl PartitionTable {
     }
 
     /// The report on the shadow or the move of a topic. Refused replicas are among its failures.
-    pub fn describe_second_logs(&self, topic: TopicId) -> chronik_wire::operations::reports::SecondLogs {
+    pub fn describe_future_logs(&self, topic: TopicId) -> chronik_wire::operations::reports::SecondLogs {
         let refused = self.refused(LogId { topic, partition: 0 }..=LogId { topic, partition: i32::MAX });
         let refused = Vec::from_iter(refused.into_iter().map(|(replica, (_, why))| (replica, why)));
-        self.second_logs.report_with(topic, &refused)
+        self.future_logs.report_with(topic, &refused)
     }
 }

@@ -14,8 +14,8 @@ use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::checkpoints::Saved;
 use crate::engines::{Engines, LogError};
 use crate::metadata::MetadataLog;
+use crate::partitions::future_logs::Patches;
 use crate::partitions::lost_records;
-use crate::partitions::second_logs::Patches;
 use chronik_core::driver::Part;
 use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
@@ -242,7 +242,7 @@ impl PartitionTable {
         lock(&self.unopened).entry(id).and_modify(|is_permanent| *is_permanent = None);
     }
 
-    /// Replaces the damaged log of an open replica: see [`crate::partitions::second_logs`].
+    /// Replaces the damaged log of an open replica: see [`crate::partitions::future_logs`].
     pub async fn rebuild(&self, id: LogId, patches: Patches) -> Result<(), String> {
         const INTERRUPTED: &str = "the replica has changed while its log was being rebuilt";
         let result = {
@@ -250,7 +250,7 @@ impl PartitionTable {
             let _in_order = lock(&self.backlog);
             let wanted = lock(&self.wanted).get(&id).cloned().ok_or(INTERRUPTED)?;
             let partition = self.get(id.topic, id.partition).ok_or(INTERRUPTED)?;
-            self.second_logs.rebuild(&wanted, &partition, patches)
+            self.future_logs.rebuild(&wanted, &partition, patches)
         };
         result.await.map_err(|_| INTERRUPTED)?
     }
@@ -337,7 +337,7 @@ pub async fn run(table: Arc<PartitionTable>, alone: Option<MetadataLog>) {
         }
         let node = metadata.node();
         let begun = metadata.propose_infallible::<_, Infallible>(move |image| match image.broker(node) {
-            Some(own) if !shortened.is_empty() => controller::note_shortened_logs(image, node, own.epoch, &shortened),
+            Some(own) if !shortened.is_empty() => controller::record_shortened_logs(image, node, own.epoch, &shortened),
             _ => controller::start_leader_epochs(image, node, &awaiting),
         });
         if let Err(why) = begun.await {

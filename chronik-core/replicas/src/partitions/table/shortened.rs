@@ -21,7 +21,7 @@ impl PartitionTable {
         let lacking = lock(&self.retries).lacking.clone();
         let shortened = |log: LogId| {
             let state = image.partition(log.topic, log.partition)?;
-            if !state.elr.contains(&self.context.node) || self.kept.contains(log) {
+            if !state.elr.contains(&self.context.node) || self.soft_deleted.contains(log) {
                 return None;
             }
             let stored = self.totals().watermarks.get(log);
@@ -43,7 +43,7 @@ impl PartitionTable {
     pub(super) fn is_loss_known(&self, wanted: &Assignment) -> bool {
         let id = wanted.id;
         let is_lacking = lock(&self.retries).lacking.contains(&id);
-        if !is_lacking || self.kept.contains(id) {
+        if !is_lacking || self.soft_deleted.contains(id) {
             return false;
         }
         let Some((node, image)) = self.engines.metadata() else { return false };

@@ -2,8 +2,8 @@
 
 use super::PartitionTable;
 use chronik_core::metadata::engines::BUILT_IN;
+use chronik_core::outlier::storage::STALLED;
 use chronik_core::time::{Monotonic, PauseDetector};
-use chronik_core::vitals::storage::STALLED;
 use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! The opening of an only copy while the small files of its node are damaged, missing or outdated.
 
 use super::*;
-use crate::engines::notes::{self, CREATED_LOGS, LOST_ENDS, MARKED_LOGS, Notes};
+use crate::engines::state_files::{self, CREATED_LOGS, IDENTIFIED_LOGS, LOST_ENDS, StateFiles};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{ProducerId, TopicId};
 use chronik_core::metadata::engines::{BUILT_IN, STORAGE};
@@ -20,9 +20,9 @@ const LOG: LogId = LogId { topic: TopicId([7; 16]), partition: 0 };
 const PLUGIN: &str = "cold";
 
 #[derive(Default)]
-struct MemoryNotes(Mutex<BTreeMap<String, Vec<u8>>>);
+struct MemoryStateFiles(Mutex<BTreeMap<String, Vec<u8>>>);
 
-impl Notes for MemoryNotes {
+impl StateFiles for MemoryStateFiles {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         lock(&self.0).get(name).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -35,14 +35,14 @@ impl Notes for MemoryNotes {
 
 struct Node {
     home: tempfile::TempDir,
-    notes: Arc<MemoryNotes>,
+    state_files: Arc<MemoryStateFiles>,
     /// The engine of the topic.
     storage: &'static str,
 }
 
 impl Node {
     fn without_log() -> Self {
-        Self { home: tempfile::tempdir().expect("a directory"), notes: Arc::default(), storage: BUILT_IN }
+        Self { home: tempfile::tempdir().expect("a directory"), state_files: Arc::default(), storage: BUILT_IN }
     }
 
     /// Its log has two records of an open transaction.
@@ -101,7 +101,7 @@ impl Node {
     async fn open(&self) -> Result<Offset, String> {
         let mut engines = Engines::only(BUILT_IN, self.engine(BUILT_IN));
         engines.add(PLUGIN, PLUGIN.into(), self.engine(PLUGIN));
-        engines.notes = Some(self.notes.clone());
+        engines.state_files = Some(self.state_files.clone());
         let table = Arc::new(PartitionTable::new(Arc::new(engines), context(Clock::start())));
         table.engines().read_created().await.expect("readable");
         table.engines().expect_replicas(ME, &self.image());
@@ -124,9 +124,9 @@ impl Node {
 #[tokio::test]
 async fn a_missing_log_is_not_created_if_the_list_of_logs_is_damaged_or_lost() {
     assert_eq!(Node::without_log().open().await, Ok(Offset::ZERO));
-    for (name, content) in [(CREATED_LOGS, ""), (MARKED_LOGS, r#"{"format":1,"content":[]}"#)] {
+    for (name, content) in [(CREATED_LOGS, ""), (IDENTIFIED_LOGS, r#"{"format":1,"content":[]}"#)] {
         let node = Node::without_log();
-        node.notes.write(name, content.as_bytes()).expect("written");
+        node.state_files.write(name, content.as_bytes()).expect("written");
         node.assert_stays_offline("the log with its records is missing").await;
     }
 }
@@ -134,14 +134,15 @@ async fn a_missing_log_is_not_created_if_the_list_of_logs_is_damaged_or_lost() {
 #[tokio::test]
 async fn a_listed_log_that_its_plugin_lacks_is_found_in_the_built_in_engine() {
     let node = Node { storage: PLUGIN, ..Node::with_log().await };
-    notes::write(&*node.notes, CREATED_LOGS, BTreeMap::from([(LOG.topic.to_string(), [0])])).expect("written");
+    state_files::write(&*node.state_files, CREATED_LOGS, BTreeMap::from([(LOG.topic.to_string(), [0])]))
+        .expect("written");
     assert_eq!(node.open().await, Ok(Offset(2)));
 }
 
 #[tokio::test]
 async fn an_open_transaction_is_not_served_while_the_list_of_lost_ends_is_damaged() {
     let node = Node::with_log().await;
-    node.notes.write(LOST_ENDS, b"").expect("written");
+    node.state_files.write(LOST_ENDS, b"").expect("written");
     node.assert_stays_offline("lost-ends.json is damaged").await;
 }
 
@@ -149,7 +150,8 @@ async fn an_open_transaction_is_not_served_while_the_list_of_lost_ends_is_damage
 async fn a_lost_end_gets_a_marker_only_if_no_record_follows_it() {
     for (truncated_at, end) in [(1, 2), (2, 3)] {
         let node = Node::with_log().await;
-        notes::write(&*node.notes, LOST_ENDS, [LOG.to_string(), format!("{LOG}@{truncated_at}")]).expect("written");
+        state_files::write(&*node.state_files, LOST_ENDS, [LOG.to_string(), format!("{LOG}@{truncated_at}")])
+            .expect("written");
         assert_eq!(node.open().await, Ok(Offset(end)));
     }
 }
@@ -161,20 +163,20 @@ async fn the_list_of_lost_ends_permits_no_truncation() {
     let bytes = fs::read(&segment).expect("it exists");
     let last_value = bytes.windows(4).rposition(|it| it == b"open").expect("it was written");
     fs::write(&segment, &bytes[..last_value]).expect("written");
-    notes::write(&*node.notes, LOST_ENDS, [LOG.to_string()]).expect("written");
+    state_files::write(&*node.state_files, LOST_ENDS, [LOG.to_string()]).expect("written");
     node.assert_stays_offline("`--serve-copy t` gives it up").await;
 }
 
 #[tokio::test]
-async fn a_damaged_list_of_marked_logs_is_noticed_and_written_again() {
+async fn a_damaged_list_of_identified_logs_is_noticed_and_written_again() {
     let node = Node::without_log();
-    node.notes.write(MARKED_LOGS, b"").expect("written");
+    node.state_files.write(IDENTIFIED_LOGS, b"").expect("written");
     let mut engines = Engines::only(BUILT_IN, node.engine(BUILT_IN));
-    engines.notes = Some(node.notes.clone());
+    engines.state_files = Some(node.state_files.clone());
     let table = PartitionTable::new(Arc::new(engines), context(Clock::start()));
     table.engines().read_created().await.expect("readable");
-    assert!(table.engines().is_note_damaged(MARKED_LOGS));
-    table.engines().record_marked().await.expect("written");
-    let marked: Option<Vec<String>> = table.engines().read_note(MARKED_LOGS).await.expect("readable");
-    assert_eq!(marked, Some(Vec::new()));
+    assert!(table.engines().is_state_file_damaged(IDENTIFIED_LOGS));
+    table.engines().record_identified().await.expect("written");
+    let identified: Option<Vec<String>> = table.engines().read_state_file(IDENTIFIED_LOGS).await.expect("readable");
+    assert_eq!(identified, Some(Vec::new()));
 }

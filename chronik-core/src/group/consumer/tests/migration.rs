@@ -227,7 +227,7 @@ fn a_refused_conversion_names_its_cause() {
         joins.into_iter().for_each(|join| world.sim.coordinator.join(world.sim.now(), join, 999));
         assert_eq!(world.beat(Client::new("new", &["t"]).request()), Err(GroupError::NotConverted(cause)));
         let group = world.sim.coordinator.group(GROUP).expect("the group");
-        assert_eq!((group.roster_type(), group.members.len()), (None, count));
+        assert_eq!((group.group_type(), group.members.len()), (None, count));
     }
 }
 

@@ -67,7 +67,7 @@ fn an_incomplete_classic_join_does_not_change_the_retention() {
     };
     world.sim.coordinator.join(world.sim.now(), join, 100);
     world.sim.commit_writes();
-    assert_eq!(world.sim.coordinator.group(GROUP).map(|group| group.roster_type()), Some(None));
+    assert_eq!(world.sim.coordinator.group(GROUP).map(|group| group.group_type()), Some(None));
     assert_retention_starts(world, left);
 }
 

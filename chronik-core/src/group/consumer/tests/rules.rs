@@ -1,8 +1,8 @@
 //! The rules of the protocol, one by one.
 
 use super::*;
+use crate::group::group_members::members::LEAVE_FOR_A_WHILE;
 use crate::group::offsets::{Commit, OffsetToCommit};
-use crate::group::roster::members::LEAVE_FOR_A_WHILE;
 
 /// A group whose members have adopted their assignments.
 fn stable(members: &[&str], topics: &[(&str, i32)]) -> (World, Vec<Client>) {

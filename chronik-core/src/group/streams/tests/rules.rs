@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::group::coordinator::NotConverted;
+use crate::group::group_members::members::LEAVE_FOR_A_WHILE;
 use crate::group::joining::Join;
 use crate::group::members::Protocol;
 use crate::group::membership::{Leaver, Sync};
 use crate::group::offsets::{Commit, OffsetToCommit};
-use crate::group::roster::members::LEAVE_FOR_A_WHILE;
 use crate::group::streams::records::Endpoint;
 
 /// A group with 4 active tasks.

@@ -1,7 +1,7 @@
 //! Elections with replicas that know that they lack committed records.
 
 use super::*;
-use crate::metadata::controller::{ShortenedLog, note_shortened_logs};
+use crate::metadata::controller::{ShortenedLog, record_shortened_logs};
 use crate::partition::watermark::StoredWatermark;
 use crate::rng::Rng;
 
@@ -354,10 +354,10 @@ fn a_running_broker_that_reports_a_shortened_log_is_no_longer_waited_for() {
         with_offline_log(&[("min.insync.replicas", "2"), ("chronik.durability", "replicated")]);
     assert_eq!((cluster.state(log).leader, &cluster.state(log).elr), (None, &vec![NodeId(1)]));
     let (node, epoch) = cluster.at(1);
-    let report = |epoch, shortened| note_shortened_logs(&cluster.image, node, epoch, &[shortened]).records;
+    let report = |epoch, shortened| record_shortened_logs(&cluster.image, node, epoch, &[shortened]).records;
     assert_eq!(report(epoch + 1, shortened), [], "another process has sent it");
     assert_eq!(report(epoch, ShortenedLog { leader_epoch: LeaderEpoch(0), ..shortened }), [], "it is late");
-    cluster.carry_out(note_shortened_logs(&cluster.image, node, epoch, &[shortened]));
+    cluster.carry_out(record_shortened_logs(&cluster.image, node, epoch, &[shortened]));
     let is = cluster.state(log);
     assert_eq!((is.leader, is.unclean_epoch), (Some(NodeId(2)), Some(is.leader_epoch)));
     assert!(is.elr.is_empty());
@@ -368,7 +368,7 @@ fn the_other_eligible_log_must_reach_the_watermark_of_a_shortened_one() {
     for (end, is_clean) in [(100, true), (99, false)] {
         let (mut story, shortened) = with_offline_log(MIN_2);
         let (node, epoch) = story.cluster.at(1);
-        story.cluster.apply(&note_shortened_logs(&story.cluster.image, node, epoch, &[shortened]).records);
+        story.cluster.apply(&record_shortened_logs(&story.cluster.image, node, epoch, &[shortened]).records);
         assert_eq!(story.state().leader, None);
         assert_eq!(story.answer(&[(2, 0, end)], 20), Some(2));
         assert_eq!(story.state().unclean_epoch.is_none(), is_clean, "{end}");

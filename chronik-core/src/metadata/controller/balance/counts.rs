@@ -6,7 +6,7 @@
 //! **No way back.** After a step its source has at least as many replicas as its target, so no later step of this kind reverses
 //! it. Racks and disks rank higher: a step leaves nothing that [`super::disks`] would correct.
 
-use super::disks::{BAND, REPLICA_MIN, SPREAD_GOAL, room};
+use super::disks::{BAND, REPLICA_MIN, SPREAD_GOAL, usable_space};
 use super::model::Model;
 use super::{Device, Reason};
 use std::ops::Range;
@@ -155,6 +155,6 @@ impl Band {
             return can_receive && (spread <= goal || self.high - self.low > goal);
         }
         let narrows = source_after.is_some_and(|source| target_after.percent() <= source);
-        room(model, to) >= bytes as f64 && (spread <= BAND || narrows)
+        usable_space(model, to) >= bytes as f64 && (spread <= BAND || narrows)
     }
 }

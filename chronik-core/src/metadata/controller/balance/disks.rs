@@ -44,7 +44,7 @@ fn by_fill(model: &Model<'_>) -> Vec<(usize, Device)> {
 }
 
 /// The bytes that a node may still receive.
-pub(super) fn room(model: &Model<'_>, node: usize) -> f64 {
+pub(super) fn usable_space(model: &Model<'_>, node: usize) -> f64 {
     let node = &model.nodes[node];
     node.device.filter(|_| node.can_receive).map_or(-1.0, |device| device.bytes(FILL_MAX) - node.peak as f64)
 }
@@ -68,7 +68,8 @@ pub(super) fn reach_leader_racks(model: &mut Model<'_>) {
         let from =
             holders.iter().copied().max_by(|one, other| beside(one).cmp(&beside(other)).then(emptier(one, other)));
         let bytes = model.parts[part].bytes as f64;
-        let free = (0..model.nodes.len()).filter(|node| model.suits_leader(part, *node) && room(model, *node) >= bytes);
+        let free = (0..model.nodes.len())
+            .filter(|node| model.suits_leader(part, *node) && usable_space(model, *node) >= bytes);
         if let Some((from, to)) = from.zip(free.min_by(emptier)) {
             model.copy(part, from, to, Reason::Racks);
         }
@@ -88,8 +89,8 @@ pub(super) fn spread_over_racks(model: &mut Model<'_>) {
             continue;
         }
         let bytes = model.parts[part].bytes as f64;
-        let free =
-            (0..model.nodes.len()).filter(|node| !has_rack(model.nodes[*node].rack) && room(model, *node) >= bytes);
+        let free = (0..model.nodes.len())
+            .filter(|node| !has_rack(model.nodes[*node].rack) && usable_space(model, *node) >= bytes);
         if let Some(to) = free.min_by(|one, other| fill(model, *one).total_cmp(&fill(model, *other))) {
             model.copy(part, from, to, Reason::Racks);
         }
@@ -182,7 +183,7 @@ impl Search {
         if self.closed.contains(&(from, rack)) {
             return None;
         }
-        let limit = narrowing(gap).min(room(model, to));
+        let limit = narrowing(gap).min(usable_space(model, to));
         let replicas = &model.nodes[from].replicas;
         let upto = |bytes: f64| replicas.partition_point(|(size, _)| *size as f64 <= bytes);
         let (first, end) = (upto(fuller.bytes(REPLICA_MIN)), upto(limit));

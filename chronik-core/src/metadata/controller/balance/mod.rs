@@ -133,8 +133,9 @@ impl Proposal {
     /// because the user may not see each topic.
     pub fn advice_on_racks(&self, image: &Image, is_shown: impl Fn(&str) -> bool) -> Option<String> {
         let steps: BTreeMap<LogId, Step> = self.steps.iter().map(|it| (it.log, it.step)).collect();
-        let can_lead =
-            |node: NodeId| image.is_active(node) && !image.is_drained(node) && !image.obstacles().hinder(node);
+        let can_lead = |node: NodeId| {
+            image.is_active(node) && !image.is_drained(node) && !image.demotion_reasons().prevent_leading(node)
+        };
         let mut outside = Vec::new();
         for topic in image.topics().filter(|topic| !topic.config.leader_racks.is_empty()) {
             let name = if is_shown(&topic.name) { &*topic.name } else { "(hidden)" };

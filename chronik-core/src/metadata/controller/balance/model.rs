@@ -57,7 +57,7 @@ impl<'a> Model<'a> {
             peak: 0,
             traffic: 0,
             can_receive: can_receive(image, broker.id) && !image.is_cordoned(broker.id),
-            can_lead: broker.is_active() && !image.obstacles().brokers.contains_key(&broker.id),
+            can_lead: broker.is_active() && !image.demotion_reasons().brokers.contains_key(&broker.id),
             replicas: Vec::new(),
         });
         let mut model =

@@ -96,8 +96,8 @@ impl Balancer {
 
     /// Whether [`Self::look`] may have something to do.
     pub fn needs_look(image: &Image, mode: Mode) -> bool {
-        let has_remains = image.needed_move_rate().is_some() || image.done_plans().next().is_some();
-        mode != Mode::Off && image.brokers().len() > 1 || image.has_moves() || has_remains
+        let has_leftovers = image.needed_move_rate().is_some() || image.done_plans().next().is_some();
+        mode != Mode::Off && image.brokers().len() > 1 || image.has_moves() || has_leftovers
     }
 
     /// Called on the controller once per interval. The computation may take a fraction of a second.

@@ -7,14 +7,14 @@
 //! **Each replica is copied once.** A move is only changed if a node that it would keep leaves, too. The other new
 //! replicas of the move stay then.
 
-mod hindrances;
+mod blockers;
 mod leaving;
 mod planner;
 mod rebalance;
 mod reduce;
 mod requests;
 
-pub use hindrances::hindrances;
+pub use blockers::blockers;
 pub(super) use leaving::continue_drain;
 pub use leaving::{VoteMove, cancel_drain, next_vote_move, remove_drained, remove_stopped};
 pub(super) use planner::can_receive;

@@ -12,14 +12,14 @@
 //!
 //! **Limits.** The limits include reassignments that an operator has started. They exclude reassignments whose target is down
 //! or full, or that have no leader, so that such a node does not stop the moves between the others.
-//! A broker whose disk would pass its limit is no target ([`crate::metadata::rooms`]). A cordoned one only gets a replica in place
+//! A broker whose disk would pass its limit is no target ([`crate::metadata::cluster_space`]). A cordoned one only gets a replica in place
 //! of one that must leave its node.
 
 use super::super::reassign::moving;
 use crate::ids::{LogId, NodeId, TopicId};
+use crate::metadata::cluster_space::{Budget, Fit};
+use crate::metadata::demotion_reasons::DemotionReason;
 use crate::metadata::image::{Image, Partition, Topic};
-use crate::metadata::obstacles::Obstacle;
-use crate::metadata::rooms::{Budget, Fit};
 use std::collections::BTreeMap;
 
 /// Maximum number of replicas that a broker receives at a time.
@@ -53,7 +53,9 @@ pub(super) struct Planner<'a> {
 
 /// Whether the broker runs and has space for records.
 pub fn can_receive(image: &Image, node: NodeId) -> bool {
-    image.is_active(node) && !image.obstacles().lacks_disk(node) && !image.obstacles().has(node, Obstacle::impairs)
+    image.is_active(node)
+        && !image.demotion_reasons().lacks_disk(node)
+        && !image.demotion_reasons().has(node, DemotionReason::impairs)
 }
 
 /// The added replicas that are not in sync yet.
@@ -62,10 +64,10 @@ pub(super) fn incomplete(partition: &Partition) -> impl Iterator<Item = NodeId> 
 }
 
 /// Counts the first `places` replicas of each partition. The first one is its preferred leader.
-fn count<'a>(topics: impl IntoIterator<Item = &'a Topic>, places: usize) -> Counts {
+fn count<'a>(topics: impl IntoIterator<Item = &'a Topic>, replicas_max: usize) -> Counts {
     let mut counts = Counts::new();
     let partitions = topics.into_iter().flat_map(|topic| &topic.partitions);
-    partitions.flat_map(|partition| partition.staying().take(places)).for_each(|node| add(&mut counts, node));
+    partitions.flat_map(|partition| partition.staying().take(replicas_max)).for_each(|node| add(&mut counts, node));
     counts
 }
 

@@ -11,10 +11,10 @@ use super::super::reassign::{moving, taken_back};
 use super::Planned;
 use super::planner::{Planner, can_receive};
 use crate::ids::{LogId, NodeId};
+use crate::metadata::cluster_space::Fit;
 use crate::metadata::image::{ConfigResource, Image, Partition};
 use crate::metadata::rebalancing::{DONE, DONE_MAX, PLAN, Plan, Step};
 use crate::metadata::records::Record;
-use crate::metadata::rooms::Fit;
 use crate::metadata::snapshot::config_record;
 use crate::words::nodes;
 use std::collections::BTreeSet;
@@ -79,7 +79,7 @@ pub(in crate::metadata::controller) fn without_waiting(plan: &Plan, image: &Imag
 }
 
 /// Lets the partitions rest that have changed during a plan. The plan ends in this draft.
-pub(super) fn note_done(plan: &Plan, draft: &mut Draft) {
+pub(super) fn record_done(plan: &Plan, draft: &mut Draft) {
     let image = draft.image();
     let done = without_waiting(plan, image);
     if done.is_empty() {
@@ -115,7 +115,7 @@ pub(super) fn continue_plan(image: &Image) -> Decision<Planned> {
     let waits = steps(Step::is_waiting).next().is_some();
     if !waits && steps(Step::is_running).next().is_none() {
         draft.push(plan_record(&Plan::default()));
-        note_done(plan, &mut draft);
+        record_done(plan, &mut draft);
         planned.ends_rebalance = true;
     } else if is_outdated {
         let mut rest = without_waiting(plan, image);

@@ -3,7 +3,7 @@
 use super::super::draft::Draft;
 use super::super::partition_state::Lead;
 use super::super::reassign::taken_back;
-use super::rebalance::{check_rebalance, note_done};
+use super::rebalance::{check_rebalance, record_done};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::guards::MIN_REPLICAS;
 use crate::metadata::image::{Image, Partition, Topic};
@@ -129,7 +129,7 @@ pub fn cancel_withdrawn(before: &Image, draft: &mut Draft) {
         }
     }
     if stops_rebalance {
-        note_done(before.rebalancing(), draft);
+        record_done(before.rebalancing(), draft);
     }
     let concerned: Vec<_> =
         if undrained.is_empty() { before.topics.growing().collect() } else { before.topics().collect() };

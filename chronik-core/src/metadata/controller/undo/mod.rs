@@ -6,8 +6,8 @@
 mod retention;
 mod topics;
 
-pub use retention::{keep_removed_records, store_retention};
-pub use topics::{KEPT_CONFIG_BYTES_MAX, KEPT_PARTITIONS_MAX, keep_deleted_topics};
+pub use retention::{soft_delete_removed_records, store_retention};
+pub use topics::{SOFT_DELETED_CONFIG_BYTES_MAX, SOFT_DELETED_PARTITIONS_MAX, soft_delete_topics};
 
 use super::draft::Draft;
 use super::{AlterConfigError, Decision};
@@ -20,8 +20,10 @@ use crate::words;
 /// Why a command was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UndoError {
-    #[error("There is no soft-deleted data of topic '{0}' with this id. `chronik topic list --deleted` shows what can be restored.")]
-    NotKept(String),
+    #[error(
+        "There is no soft-deleted data of topic '{0}' with this id. `chronik topic list --deleted` shows what can be restored."
+    )]
+    NotRestorable(String),
     #[error(
         "Another topic has the name '{0}' now, perhaps because a client has created it automatically. With --replace it is \
          deleted, and can be restored in turn."
@@ -76,17 +78,17 @@ pub fn undo(image: &Image, commands: &[(String, Command)], now: Timestamp) -> De
 /// A command may be repeated, so one whose result holds already succeeds.
 fn decide(image: &Image, name: &str, command: &Command, now: Timestamp) -> Result<Vec<Record>, UndoError> {
     // The client's rights were checked for the name.
-    let topic = image.existing_or_kept(command.topic()).filter(|topic| *topic.name == *name);
+    let topic = image.existing_or_soft_deleted(command.topic()).filter(|topic| *topic.name == *name);
     let deleted = topic.filter(|topic| topic.undo.deleted.is_some());
     let lowered = topic.filter(|_| deleted.is_none()).and_then(|topic| Some((topic, topic.undo.lowered?)));
-    let not_kept = || UndoError::NotKept(name.to_owned());
+    let not_restorable = || UndoError::NotRestorable(name.to_owned());
     match command {
         Command::Restore(_, how) => match deleted {
             Some(topic) => topics::restore(image, topic, *how, now),
-            None => topic.map(|_| Vec::new()).ok_or_else(not_kept),
+            None => topic.map(|_| Vec::new()).ok_or_else(not_restorable),
         },
         Command::RestoreRecords(_) => {
-            let (topic, lowered) = lowered.ok_or_else(not_kept)?;
+            let (topic, lowered) = lowered.ok_or_else(not_restorable)?;
             retention::restore(image, topic, lowered)
         }
         Command::Erase(_) => Ok(deleted.map(|topic| erase(topic)).into_iter().collect()),
@@ -111,8 +113,9 @@ fn erase(topic: &Topic) -> Record {
 
 /// Erases the soft-deleted data whose time has passed. Replies with the names of the topics.
 pub fn erase_expired(image: &Image, now: Timestamp) -> Decision<Vec<String>> {
-    let expired = image.restorable().filter(|kept| kept.until() <= now).take(KEPT_PARTITIONS_MAX);
-    let (records, names) = expired.map(|kept| (erase(kept.topic), kept.topic.name.to_string())).unzip();
+    let expired = image.restorable().filter(|restorable| restorable.until() <= now).take(SOFT_DELETED_PARTITIONS_MAX);
+    let (records, names) =
+        expired.map(|restorable| (erase(restorable.topic), restorable.topic.name.to_string())).unzip();
     Decision::new(records, names)
 }
 

@@ -15,7 +15,7 @@ use crate::time::Timestamp;
 
 /// Adds the former limits of the topics whose retention this decision lowers on any node. If it was lowered before, the highest
 /// limits count, and the time begins again.
-pub fn keep_removed_records<R>(image: &Image, decision: Decision<R>, now: Timestamp) -> Decision<R> {
+pub fn soft_delete_removed_records<R>(image: &Image, decision: Decision<R>, now: Timestamp) -> Decision<R> {
     let mut draft = Draft::new(image);
     decision.records.into_iter().for_each(|record| draft.push(record));
     let after = draft.image().clone();
@@ -26,13 +26,13 @@ pub fn keep_removed_records<R>(image: &Image, decision: Decision<R>, now: Timest
     let topics = match defaults.iter().any(|(was, is)| was != is) {
         true => {
             // A restore must not delete the records of a deleted topic.
-            let kept = image.kept_topics().filter(|_| image.feature_level(RELEASE) >= RELEASE_0_6);
-            image.topics().chain(kept).map(|topic| &**topic).collect()
+            let soft_deleted = image.soft_deleted_topics().filter(|_| image.feature_level(RELEASE) >= RELEASE_0_6);
+            image.topics().chain(soft_deleted).map(|topic| &**topic).collect()
         }
         false => draft.reconfigured(image),
     };
     for was in topics {
-        let Some(is) = after.existing_or_kept(was.id).filter(|is| has_undo(is)) else { continue };
+        let Some(is) = after.existing_or_soft_deleted(was.id).filter(|is| has_undo(is)) else { continue };
         let on_nodes = defaults.iter().map(|(old, new)| (image.limits_of(was, *old), after.limits_of(is, *new)));
         let changes = on_nodes.chain([(Limits::of(&was.config), Limits::of(&is.config))]);
         let former = changes.filter(|(was, is)| is.remove_more_than(was)).map(|(was, _)| was).reduce(Limits::highest);
@@ -58,7 +58,7 @@ pub fn store_retention(image: &Image, node: NodeId, file: FileRetention, now: Ti
         }
     });
     let stored = StoredRetention { file, former_offsets }.to_record(node);
-    let Decision { records, .. } = keep_removed_records(image, Decision::new(vec![stored], ()), now);
+    let Decision { records, .. } = soft_delete_removed_records(image, Decision::new(vec![stored], ()), now);
     let lowered = records.len() - 1;
     Decision::new(records, lowered)
 }
@@ -68,8 +68,8 @@ pub(super) fn hide(topic: &Topic, hidden: &[(i32, Hidden)]) -> Option<Record> {
     let mut undo = Undo::clone(&topic.undo);
     for (partition, hidden) in hidden {
         if topic.partition(*partition).is_some_and(|state| hidden.epoch <= state.leader_epoch) {
-            let marks = undo.marks.entry(*partition).or_default();
-            marks.hidden = marks.hidden.max(Some(*hidden));
+            let state = undo.state.entry(*partition).or_default();
+            state.hidden = state.hidden.max(Some(*hidden));
         }
     }
     (undo != *topic.undo).then(|| undo.to_record(topic.id))
@@ -111,7 +111,7 @@ pub(super) fn restore(image: &Image, topic: &Topic, former: Lowered) -> Result<V
     let Decision { mut records, reply } = alter_configs(image, &[alteration], SuperUsers::Unchanged);
     reply.into_iter().try_for_each(|(_, outcome)| outcome)?;
     let mut undo = Undo { lowered: None, ..Undo::clone(&topic.undo) };
-    undo.marks.values_mut().for_each(|marks| marks.hidden = None);
+    undo.state.values_mut().for_each(|state| state.hidden = None);
     records.push(undo.to_record(topic.id));
     Ok(records)
 }

@@ -10,27 +10,26 @@ use crate::ids::{LeaderEpoch, LogId, NodeId, ProducerId, TopicId};
 use crate::metadata::controller::delete_topics::check_guards;
 use crate::metadata::controller::draft::Draft;
 use crate::metadata::controller::partition_state::Lead;
-use crate::metadata::controller::{Decision, PARTITIONS_PER_REQUEST_MAX, no_room};
+use crate::metadata::controller::{Decision, PARTITIONS_PER_REQUEST_MAX, partition_limit_message};
 use crate::metadata::image::{ConfigResource, Image, Partition, Topic};
 use crate::metadata::records::{Record, TopicDeletedRecord};
 use crate::metadata::topic_config::Durability;
 use crate::metadata::topics::Used;
 use crate::metadata::undo::{Restore, Undo};
-use crate::names;
 use crate::time::Timestamp;
-use crate::words;
+use crate::{names, words};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// The partitions of all soft-deleted topics. As many as one request can create or restore. A node of a cluster checks
 /// their logs at each start.
-pub const KEPT_PARTITIONS_MAX: usize = PARTITIONS_PER_REQUEST_MAX;
+pub const SOFT_DELETED_PARTITIONS_MAX: usize = PARTITIONS_PER_REQUEST_MAX;
 /// The size of their configurations, which are part of each snapshot of the metadata.
-pub const KEPT_CONFIG_BYTES_MAX: usize = 1 << 20;
+pub const SOFT_DELETED_CONFIG_BYTES_MAX: usize = 1 << 20;
 
 impl Used {
     fn fits(self) -> bool {
-        self.partitions <= KEPT_PARTITIONS_MAX && self.config_bytes <= KEPT_CONFIG_BYTES_MAX
+        self.partitions <= SOFT_DELETED_PARTITIONS_MAX && self.config_bytes <= SOFT_DELETED_CONFIG_BYTES_MAX
     }
 
     /// Adds a topic if it is within the limits then.
@@ -45,7 +44,7 @@ impl Used {
 
 /// Changes a decision of [`crate::metadata::controller::delete_topics()`], so that the topics can be restored. Beyond the limits,
 /// those that were deleted first are erased.
-pub fn keep_deleted_topics<R>(image: &Image, decision: Decision<R>, now: Timestamp) -> Decision<R> {
+pub fn soft_delete_topics<R>(image: &Image, decision: Decision<R>, now: Timestamp) -> Decision<R> {
     let (mut draft, mut used) = (Draft::new(image), Used::default());
     for record in decision.records {
         let topic = match &record {
@@ -66,13 +65,13 @@ pub fn keep_deleted_topics<R>(image: &Image, decision: Decision<R>, now: Timesta
             draft.update_from(LogId { topic: topic.id, partition }, target, None, Lead::Keep);
         }
     }
-    let mut all = used.with(image.kept.used());
-    for kept in image.kept.oldest_first() {
+    let mut all = used.with(image.soft_deleted.used());
+    for soft_deleted in image.soft_deleted.oldest_first() {
         if used.partitions == 0 || all.fits() {
             break;
         }
-        all = all.without(Used::of(&kept.topic, &kept.configs));
-        draft.push(erase(&kept.topic));
+        all = all.without(Used::of(&soft_deleted.topic, &soft_deleted.configs));
+        draft.push(erase(&soft_deleted.topic));
     }
     draft.decide(decision.reply)
 }
@@ -106,15 +105,15 @@ pub(super) fn restore(image: &Image, topic: &Topic, how: Restore, now: Timestamp
         let mut others = Draft::new(image);
         others.push(erase(topic));
         let deletion = Record::TopicDeleted(TopicDeletedRecord { topic_id: present.id.0.to_vec() });
-        let replaced = keep_deleted_topics(others.image(), Decision::new(vec![deletion], ()), now);
+        let replaced = soft_delete_topics(others.image(), Decision::new(vec![deletion], ()), now);
         replaced.records.into_iter().for_each(|record| draft.push(record));
     }
     if topic.partitions.len() > draft.image().partitions_left() {
-        return Err(UndoError::TooManyPartitions(no_room(draft.image())));
+        return Err(UndoError::TooManyPartitions(partition_limit_message(draft.image())));
     }
     let mut undo = Undo { deleted: None, ..Undo::clone(&topic.undo) };
     for (partition, state) in (0..).zip(&topic.partitions) {
-        undo.marks.entry(partition).or_default().restored = Some(state.leader_epoch);
+        undo.state.entry(partition).or_default().restored = Some(state.leader_epoch);
     }
     draft.push(undo.to_record(topic.id));
     // Each partition gets its leader in the next epoch.

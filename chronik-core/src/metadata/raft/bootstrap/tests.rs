@@ -116,12 +116,12 @@ fn random_faults_never_create_two_clusters() {
         let _seed = Seed(seed);
         let mut rng = Rng(seed);
         let mut disks: [(u8, Option<Plan>, bool); 3] = [(1, None, false), (2, None, false), (3, None, false)];
-        let begin = |place: usize, (disk, plan, _): &(u8, Option<Plan>, bool)| {
+        let begin = |index: usize, (disk, plan, _): &(u8, Option<Plan>, bool)| {
             let found = plan.clone().map_or(Found::Blank, Found::Prepared);
-            let own = member(place as u8 + 1, *disk);
+            let own = member(index as u8 + 1, *disk);
             Bootstrap::new(Monotonic::default(), own, nodes(), Some("t".into()), found).expect("good")
         };
-        let mut machines: Vec<Bootstrap> = disks.iter().enumerate().map(|(place, disk)| begin(place, disk)).collect();
+        let mut machines: Vec<Bootstrap> = disks.iter().enumerate().map(|(index, disk)| begin(index, disk)).collect();
         let mut writing: [Option<Plan>; 3] = [None, None, None];
         let mut clusters: Vec<Members> = Vec::new();
         let mut next_disk = 10;
@@ -130,33 +130,33 @@ fn random_faults_never_create_two_clusters() {
             false => machine.report(),
         };
         for _ in 0..200 {
-            let (place, other) = (rng.below(3) as usize, rng.below(3) as usize);
+            let (index, other) = (rng.below(3) as usize, rng.below(3) as usize);
             match rng.below(40) {
-                0 if !disks[place].2 => machines[place] = begin(place, &disks[place]),
-                1 if !disks[place].2 => {
-                    disks[place] = (next_disk, None, false);
+                0 if !disks[index].2 => machines[index] = begin(index, &disks[index]),
+                1 if !disks[index].2 => {
+                    disks[index] = (next_disk, None, false);
                     next_disk += 1;
-                    machines[place] = begin(place, &disks[place]);
-                    writing[place] = None;
+                    machines[index] = begin(index, &disks[index]);
+                    writing[index] = None;
                 }
                 2..=12 => {
-                    if let Some(plan) = writing[place].take() {
-                        disks[place].1 = Some(plan);
-                        machines[place].handle(Monotonic::default(), BootstrapInput::Persisted);
+                    if let Some(plan) = writing[index].take() {
+                        disks[index].1 = Some(plan);
+                        machines[index].handle(Monotonic::default(), BootstrapInput::Persisted);
                     }
                 }
-                _ if place != other && !disks[place].2 => {
+                _ if index != other && !disks[index].2 => {
                     let report = report(&machines[other], disks[other].2, &clusters);
                     let from = NodeId(other as i32 + 1);
-                    machines[place].handle(Monotonic::default(), BootstrapInput::Heard { from, report });
+                    machines[index].handle(Monotonic::default(), BootstrapInput::Heard { from, report });
                 }
                 _ => {}
             }
-            for effect in effects(&mut machines[place]) {
+            for effect in effects(&mut machines[index]) {
                 match effect {
-                    BootstrapEffect::Persist { value } => writing[place] = Plan::from_bytes(&value),
+                    BootstrapEffect::Persist { value } => writing[index] = Plan::from_bytes(&value),
                     BootstrapEffect::Begin { voters } => {
-                        disks[place].2 = true;
+                        disks[index].2 = true;
                         assert!(clusters.iter().all(|one| *one == voters), "two clusters");
                         clusters.push(voters);
                     }

@@ -25,7 +25,7 @@ fn entry(index: u64, term: u64) -> Entry {
             Content::Membership(change.encode(member(1).id(), &now).expect("a valid change").into())
         }
     };
-    Entry { at: Mark { index, term }, content }
+    Entry { at: EntryId { index, term }, content }
 }
 
 fn entries(number: u64, indexes: std::ops::RangeInclusive<u64>, term: u64) -> Persist {
@@ -34,7 +34,7 @@ fn entries(number: u64, indexes: std::ops::RangeInclusive<u64>, term: u64) -> Pe
 }
 
 fn snapshot(index: u64, term: u64, bytes: usize) -> Snapshot {
-    Snapshot { at: Mark { index, term }, image: vec![7; bytes].into(), ..Snapshot::genesis(&voters()) }
+    Snapshot { at: EntryId { index, term }, image: vec![7; bytes].into(), ..Snapshot::genesis(&voters()) }
 }
 
 fn hard_state(term: u64, vote: u8, commit: u64) -> Option<HardState> {
@@ -43,7 +43,7 @@ fn hard_state(term: u64, vote: u8, commit: u64) -> Option<HardState> {
 
 /// A sequence of persist effects that uses all features.
 fn history() -> Vec<Persist> {
-    let taken = SnapshotChange::Taken { snapshot: snapshot(5, 2, 3 << 20), cut: Mark { index: 3, term: 2 } };
+    let taken = SnapshotChange::Taken { snapshot: snapshot(5, 2, 3 << 20), cut: EntryId { index: 3, term: 2 } };
     vec![
         Recovered::genesis_persist(&voters()),
         Persist { hard_state: hard_state(2, 1, 1), ..entries(1, 2..=6, 2) },
@@ -73,10 +73,10 @@ fn written_state_is_recovered() {
     assert_eq!(next(&mut disk).entries, (2..=6).map(|index| entry(index, 2)).collect::<Vec<_>>());
     let replaced = next(&mut disk);
     assert_eq!(replaced.hard_state, hard_state(4, 2, 5).expect("a hard state"));
-    let marks: Vec<_> = replaced.entries.iter().map(|entry| (entry.at.index, entry.at.term)).collect();
-    assert_eq!(marks, [(2, 2), (3, 2), (4, 2), (5, 2), (6, 3), (7, 3), (8, 3)]);
+    let ids: Vec<_> = replaced.entries.iter().map(|entry| (entry.at.index, entry.at.term)).collect();
+    assert_eq!(ids, [(2, 2), (3, 2), (4, 2), (5, 2), (6, 3), (7, 3), (8, 3)]);
     let cut = next(&mut disk);
-    assert_eq!((cut.snapshot, cut.cut), (Some(snapshot(5, 2, 3 << 20)), Mark { index: 3, term: 2 }));
+    assert_eq!((cut.snapshot, cut.cut), (Some(snapshot(5, 2, 3 << 20)), EntryId { index: 3, term: 2 }));
     assert_eq!(cut.entries.first().map(|entry| entry.at.index), Some(4));
     next(&mut disk);
     let installed = next(&mut disk);

@@ -1,9 +1,9 @@
 //! The encoding of answers.
 
-use super::{ObstacleField, named_log, obstacle_fields, obstacles_from, ordered};
+use super::{DemotionReasonField, demotion_reason_fields, demotion_reasons_from, named_log, ordered};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, ProducerId};
 use crate::metadata::controller::{AlterPartitionError, AlteredPartition, HeartbeatAnswer, ProducerIdBlock};
-use crate::metadata::obstacles::{BrokerObstacles, Obstacles};
+use crate::metadata::demotion_reasons::{BrokerDemotionReasons, DemotionReasons};
 use crate::metadata::raft::{VoterChangeError, VoterDelay, VoterStep};
 use crate::metadata::records::LogRecord;
 use crate::metadata::requests::{Answer, NotARequest, RequestError};
@@ -92,7 +92,7 @@ struct BrokerSaid {
     #[prost(sint32, tag = "1")]
     node: i32,
     #[prost(message, repeated, tag = "2")]
-    obstacles: Vec<ObstacleField>,
+    demotion_reasons: Vec<DemotionReasonField>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -164,17 +164,17 @@ impl From<&Answer> for AnswerEnvelope {
         let said = match answer {
             Answer::Refused(refusal) => Said::Refused(refusal.into()),
             Answer::Registered { broker_epoch } => Said::Registered(broker_epoch.0),
-            Answer::Heartbeat(HeartbeatAnswer { fenced, may_stop, obstacles }) => {
-                let broker = |(node, obstacles): (&NodeId, &BrokerObstacles)| BrokerSaid {
+            Answer::Heartbeat(HeartbeatAnswer { fenced, may_stop, demotion_reasons }) => {
+                let broker = |(node, demotion_reasons): (&NodeId, &BrokerDemotionReasons)| BrokerSaid {
                     node: node.0,
-                    obstacles: obstacle_fields(obstacles),
+                    demotion_reasons: demotion_reason_fields(demotion_reasons),
                 };
                 let link = |(one, other): &(NodeId, NodeId)| LinkSaid { one: one.0, other: other.0 };
                 Said::Heartbeat(HeartbeatSaid {
                     fenced: *fenced,
                     may_stop: *may_stop,
-                    brokers: obstacles.brokers.iter().map(broker).collect(),
-                    cut_links: obstacles.cut_links.iter().map(link).collect(),
+                    brokers: demotion_reasons.brokers.iter().map(broker).collect(),
+                    cut_links: demotion_reasons.cut_links.iter().map(link).collect(),
                 })
             }
             Answer::AlterPartitions(partitions) => Said::AlterPartitions(AlterPartitionsAnswer {
@@ -204,12 +204,12 @@ impl TryFrom<AnswerEnvelope> for Answer {
                     if brokers.last_key_value().is_some_and(|(last, _)| *last >= NodeId(broker.node)) {
                         return Err(NotARequest::BadField("the order of brokers"));
                     }
-                    brokers.insert(NodeId(broker.node), obstacles_from(broker.obstacles)?);
+                    brokers.insert(NodeId(broker.node), demotion_reasons_from(broker.demotion_reasons)?);
                 }
                 let links = cut_links.into_iter().map(|link| (NodeId(link.one), NodeId(link.other)));
                 let cut_links = ordered(links, "the order of links")?;
-                let obstacles = Arc::new(Obstacles { brokers, cut_links });
-                Answer::Heartbeat(HeartbeatAnswer { fenced, may_stop, obstacles })
+                let demotion_reasons = Arc::new(DemotionReasons { brokers, cut_links });
+                Answer::Heartbeat(HeartbeatAnswer { fenced, may_stop, demotion_reasons })
             }
             Said::AlterPartitions(answer) => {
                 Answer::AlterPartitions(answer.partitions.into_iter().map(altered).collect::<Result<_, _>>()?)

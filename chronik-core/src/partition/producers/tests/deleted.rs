@@ -10,7 +10,7 @@ use crate::wal::LogState;
 const REFUSED: Result<Verdict, Refused> = Err(Refused::OutOfOrder { sent: 10, last: -1 });
 
 fn fill(producers: &mut Producers, base: i64, next: i64) {
-    producers.note(&filler(Offset(base), Offset(next), LeaderEpoch(0)).header, None, Timestamp(1), Offset(next));
+    producers.record(&filler(Offset(base), Offset(next), LeaderEpoch(0)).header, None, Timestamp(1), Offset(next));
 }
 
 /// The state after a restart without a checkpoint, if the log has only a marker of epoch 0 at this offset.
@@ -27,13 +27,13 @@ fn recovered(at: i64) -> Producers {
 fn a_producer_continues_after_its_marker_if_its_batches_were_deleted() {
     let mut compacted = Producers::default();
     fill(&mut compacted, 0, 10);
-    mark(&mut compacted, 0, 10, true, 11);
+    write_marker(&mut compacted, 0, 10, true, 11);
     let mut expired = Producers::default();
     write(&mut expired, 0..9, 0);
-    mark(&mut expired, 0, 9, true, 10);
+    write_marker(&mut expired, 0, 9, true, 10);
     expired.expire(Timestamp(2), 0);
     expired.trimmed(Offset(10));
-    mark(&mut expired, 0, 10, false, 11);
+    write_marker(&mut expired, 0, 10, false, 11);
     for producers in [recovered(10), compacted, expired] {
         let saved = Checkpoint { producers: producers.clone(), ..Checkpoint::default() }.encode();
         for mut producers in [producers, Checkpoint::decode(&saved).expect("intact").producers] {
@@ -51,7 +51,7 @@ fn a_producer_begins_with_sequence_0_if_none_of_its_batches_can_be_missing() {
     let mut whole = recovered(0);
     assert_eq!((sent(&whole, 10, 1), whole.epoch_of(ProducerId(7))), (REFUSED, Some(0)));
     whole.trimmed(Offset(1));
-    mark(&mut whole, 0, 1, true, 2);
+    write_marker(&mut whole, 0, 1, true, 2);
     assert_eq!(sent(&whole, 10, 1), REFUSED, "the replica has seen all that was deleted");
 
     // The marker ends a transaction of the former epoch, or follows one.
@@ -59,7 +59,7 @@ fn a_producer_begins_with_sequence_0_if_none_of_its_batches_can_be_missing() {
     fill(&mut renewed, 11, 20);
     write(&mut renewed, [10], 20);
     for (epoch, at) in [(1, 21), (2, 22)] {
-        mark(&mut renewed, epoch, at, true, at + 1);
+        write_marker(&mut renewed, epoch, at, true, at + 1);
         assert_eq!(renewed.check_sequence(&transactional(epoch, 10, 0)), REFUSED, "epoch {epoch}");
     }
 }
@@ -69,14 +69,14 @@ fn compaction_hides_batches_between_markers_but_no_epoch_and_no_known_sequence()
     let mut producers = Producers::default();
     write(&mut producers, [0], 0);
     fill(&mut producers, 1, 5);
-    mark(&mut producers, 0, 5, true, 6);
+    write_marker(&mut producers, 0, 5, true, 6);
     fill(&mut producers, 6, 9);
-    mark(&mut producers, 0, 9, true, 10);
+    write_marker(&mut producers, 0, 9, true, 10);
     assert_eq!(sent(&producers, 10, 1), Err(Refused::OutOfOrder { sent: 10, last: 0 }));
-    mark(&mut producers, 1, 10, false, 11);
+    write_marker(&mut producers, 1, 10, false, 11);
     // The second marker is not kept, but it shows the gap.
     fill(&mut producers, 11, 20);
-    mark(&mut producers, 1, 20, true, 21);
+    write_marker(&mut producers, 1, 20, true, 21);
     assert_eq!(producers.check_sequence(&transactional(1, 10, 0)), Ok(Verdict::New));
     assert_eq!(producers.check_sequence(&transactional(2, 10, 0)), REFUSED);
     assert_eq!(sent(&producers, 1, 1), Err(Refused::StaleEpoch { sent: 0, current: 1 }));

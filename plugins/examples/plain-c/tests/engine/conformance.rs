@@ -9,9 +9,9 @@ use tempfile::TempDir;
 
 /// Compiled once. The directory is kept until the tests have ended.
 pub static LIBRARY: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
-    let place = tempfile::tempdir().expect("a directory for temporary files is there");
-    let library = chronik_plugin_plain_c::build(place.path()).expect("a C compiler builds it");
-    (place, library)
+    let scratch = tempfile::tempdir().expect("a directory for temporary files is there");
+    let library = chronik_plugin_plain_c::build(scratch.path()).expect("a C compiler builds it");
+    (scratch, library)
 });
 
 fn start(directory: &Path) -> Arc<dyn WalEngine> {

@@ -17,7 +17,7 @@ const RUN_BYTES: usize = 100;
 const FRAME_BYTES: usize = 40;
 const NOTE_BYTES: usize = 32;
 
-fn place() -> TempDir {
+fn scratch() -> TempDir {
     tempfile::tempdir().expect("a directory for temporary files is there")
 }
 
@@ -50,7 +50,7 @@ fn data_file(directory: &Path) -> PathBuf {
 
 /// A copy of the files, as they would be if the process had been killed, with a change of the data file.
 fn after_kill(directory: &Path, change: impl FnOnce(&mut Vec<u8>)) -> TempDir {
-    let copy = place();
+    let copy = scratch();
     copy_tree(directory, copy.path()).expect("copied");
     let file = data_file(copy.path());
     let mut content = fs::read(&file).expect("read");
@@ -67,8 +67,8 @@ async fn append(log: &Log, count: i64) {
 
 #[test]
 fn synced_data_is_never_removed_and_an_incomplete_write_is() {
-    let place = place();
-    let engine = start(place.path());
+    let scratch = scratch();
+    let engine = start(scratch.path());
     block_on(async {
         let log = Log::open(&engine, 1).await;
         append(&log, 2).await;
@@ -78,48 +78,48 @@ fn synced_data_is_never_removed_and_an_incomplete_write_is() {
         append(&log, 2).await;
     });
     let run = |number: usize| number * (FRAME_BYTES + RUN_BYTES) + number / 2 * NOTE_BYTES;
-    let flipped = |at: usize| after_kill(place.path(), |content| content[at] ^= 1);
+    let flipped = |at: usize| after_kill(scratch.path(), |content| content[at] ^= 1);
 
-    assert_eq!(opened(after_kill(place.path(), |_| {}).path()), Ok(6));
+    assert_eq!(opened(after_kill(scratch.path(), |_| {}).path()), Ok(6));
     for synced in 0..4 {
         for at in [0, FRAME_BYTES + 7] {
             let copy = flipped(run(synced) + at);
             let before = fs::read(data_file(copy.path())).expect("read");
             let (offset, why) = opened(copy.path()).expect_err("synced data is damaged");
             assert_eq!(offset, synced as i64);
-            let place = format!(".0.log is damaged at byte {}, which had been synced", run(synced));
-            assert!(why.contains(&place), "{why}");
+            let expected = format!(".0.log is damaged at byte {}, which had been synced", run(synced));
+            assert!(why.contains(&expected), "{why}");
             assert_eq!(fs::read(data_file(copy.path())).expect("read"), before, "the file must not change");
         }
     }
     assert_eq!(opened(flipped(run(4) + 60).path()), Ok(4), "this run was never synced");
-    assert_eq!(opened(after_kill(place.path(), |content| content.truncate(run(5) + 60)).path()), Ok(5));
+    assert_eq!(opened(after_kill(scratch.path(), |content| content.truncate(run(5) + 60)).path()), Ok(5));
     block_on(engine.close()).expect("the engine closes");
 
     // After a close everything was synced.
-    let shorter = after_kill(place.path(), |content| content.truncate(run(5)));
+    let shorter = after_kill(scratch.path(), |content| content.truncate(run(5)));
     assert_eq!(opened(shorter.path()).map_err(|(offset, _)| offset), Err(5));
 }
 
 #[test]
 fn a_truncation_survives_a_kill_and_what_followed_it() {
-    let place = place();
-    let engine = start(place.path());
+    let scratch = scratch();
+    let engine = start(scratch.path());
     block_on(async {
         let log = Log::open(&engine, 1).await;
         append(&log, 6).await;
         log.sync().await;
         log.truncate_suffix(2).await.expect("truncated");
     });
-    assert_eq!(opened(after_kill(place.path(), |_| {}).path()), Ok(2));
+    assert_eq!(opened(after_kill(scratch.path(), |_| {}).path()), Ok(2));
     block_on(async {
         let log = Log::open(&engine, 1).await;
         append(&log, 1).await;
         assert_eq!(log.read_all(Offset(0)).await.len(), 3 * RUN_BYTES);
     });
-    assert_eq!(opened(after_kill(place.path(), |_| {}).path()), Ok(3));
+    assert_eq!(opened(after_kill(scratch.path(), |_| {}).path()), Ok(3));
     block_on(engine.close()).expect("the engine closes");
-    assert_eq!(opened(place.path()), Ok(3));
+    assert_eq!(opened(scratch.path()), Ok(3));
 }
 
 /// Writes a log as the first version of the engine did. `closed`: the length of the data file is in `.meta`.
@@ -149,14 +149,14 @@ fn write_first_version(directory: &Path, runs: i64, closed: bool) {
 #[test]
 fn logs_of_the_first_version_open_and_keep_what_stands_behind_damage() {
     for closed in [true, false] {
-        let place = place();
-        write_first_version(place.path(), 5, closed);
+        let scratch = scratch();
+        write_first_version(scratch.path(), 5, closed);
         let at = 2 * (FRAME_BYTES + RUN_BYTES);
-        let damaged = after_kill(place.path(), |content| content[at + 60] ^= 1);
+        let damaged = after_kill(scratch.path(), |content| content[at + 60] ^= 1);
         assert_eq!(opened(damaged.path()).map_err(|(offset, _)| offset), Err(2), "closed: {closed}");
-        let cut = after_kill(place.path(), |content| content.truncate(at + 60));
+        let cut = after_kill(scratch.path(), |content| content.truncate(at + 60));
         assert_eq!(opened(cut.path()).map_err(|(offset, _)| offset), if closed { Err(2) } else { Ok(2) });
-        assert_eq!(opened(place.path()), Ok(5));
-        assert_eq!(opened(place.path()), Ok(5), "and again");
+        assert_eq!(opened(scratch.path()), Ok(5));
+        assert_eq!(opened(scratch.path()), Ok(5), "and again");
     }
 }

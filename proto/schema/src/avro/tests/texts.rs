@@ -72,7 +72,7 @@ fn a_printed_name_never_means_another_type() {
 }
 
 #[test]
-fn a_mistake_is_named_with_its_place() {
+fn a_mistake_is_named_with_its_path() {
     for (text, expected) in [
         ("{'type':'record',}".to_owned(), "invalid JSON at line 1, column 18"),
         ("{'type':'object','properties':{}}".into(), "'object' is not a type of Avro"),

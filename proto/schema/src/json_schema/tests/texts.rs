@@ -24,7 +24,7 @@ fn a_byte_order_mark_is_ignored() {
 }
 
 #[test]
-fn a_keyword_with_a_wrong_value_is_refused_with_its_place() {
+fn a_keyword_with_a_wrong_value_is_refused_with_its_path() {
     let cases = [
         ("{'type':", "invalid JSON at line 1, column 9"),
         ("'string'", "# is 'string'; it must be a schema"),

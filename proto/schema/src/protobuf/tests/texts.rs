@@ -264,7 +264,7 @@ fn a_name_is_found_in_the_innermost_scope() {
 }
 
 #[test]
-fn mistakes_are_refused_with_their_place() {
+fn mistakes_are_refused_with_their_path() {
     let message = |fields: &str| proto3(&format!("package p; message M {{ {fields} }}"));
     for (text, expected) in [
         (" \n// nothing".to_owned(), "the Protobuf schema is empty"),

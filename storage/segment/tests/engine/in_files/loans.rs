@@ -107,9 +107,9 @@ fn a_truncation_of_runs_that_were_not_sent_copies_nothing() {
     });
 }
 
-struct WithoutRoomForCopies(HostDisk);
+struct WithoutSpaceForCopies(HostDisk);
 
-impl Disk for WithoutRoomForCopies {
+impl Disk for WithoutSpaceForCopies {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
         let is_copy = path.extension().is_some_and(|kind| kind == "replacement");
         if is_copy { Err(io::ErrorKind::StorageFull.into()) } else { self.0.create(path) }
@@ -153,10 +153,10 @@ impl Disk for WithoutRoomForCopies {
 }
 
 #[test]
-fn a_truncation_without_room_for_a_copy_ends_the_responses() {
+fn a_truncation_without_space_for_a_copy_ends_the_responses() {
     let dir = directory();
     block_on(async {
-        let disk = WithoutRoomForCopies(HostDisk::take(dir.path().to_owned()).expect("the directory is free"));
+        let disk = WithoutSpaceForCopies(HostDisk::take(dir.path().to_owned()).expect("the directory is free"));
         let engine =
             SegmentEngine::over(Arc::new(disk), Arc::new(ThreadPools::new(1, 1)), options()).expect("it starts");
         let log = Log::open_with(&engine, 1, 1 << 30).await;

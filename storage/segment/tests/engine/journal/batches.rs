@@ -127,7 +127,7 @@ fn batches_are_written_directly_if_the_disk_allows_it_and_a_descriptor_is_free()
 }
 
 #[test]
-fn many_threads_gather_more_logs_and_share_their_reports() {
+fn many_threads_coalesce_more_logs_and_share_their_reports() {
     for (sync_threads, syncs, reports) in [(8, 2, 2), (16, 1, 10)] {
         let disk = disk_with_journal_of(MIB as u64);
         let threads = threads();

@@ -83,7 +83,7 @@ fn small_logs_are_synced_while_direct_writes_keep_all_threads_busy() {
     let disk = disk_with_journal();
     let mut options = SegmentOptions { direct_from_bytes: LARGE as u64, ..SegmentOptions::default() };
     options.sync.threads = 1;
-    options.sync.gather_wait = Duration::from_nanos(1);
+    options.sync.coalesce_wait = Duration::from_nanos(1);
     let ended = write_together(&disk, options, &[(LARGE, 200), (SMALL, 4), (SMALL, 4), (SMALL, 4)]);
     assert_eq!(ended, [SMALL, SMALL, SMALL, LARGE]);
     assert!(disk.direct_segment_writes() >= 199);
@@ -94,7 +94,7 @@ fn full_files_are_reused_while_syncs_keep_all_threads_busy() {
     let disk = disk_with_journal();
     let mut options = SegmentOptions::default();
     options.sync.threads = 16;
-    options.sync.gather_wait = Duration::ZERO;
+    options.sync.coalesce_wait = Duration::ZERO;
     write_together(&disk, options, &[(SMALL, 200); 4]);
     // Both files together have space for eight batches.
     assert!(disk.direct_writes() > 24, "the journal wrote {} batches", disk.direct_writes());

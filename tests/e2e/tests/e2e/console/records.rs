@@ -34,8 +34,8 @@ fn write(site: &Site, topic: &str, partition: i32, records: &[Record]) {
             all.insert(Header { key, value: value.as_ref() })
         };
         let headers = Some(headers.iter().fold(OwnedHeaders::new(), add));
-        let place = BaseRecord::to(topic).partition(partition);
-        let record = BaseRecord { key: key.as_ref(), payload: value.as_ref(), headers, ..place };
+        let destination = BaseRecord::to(topic).partition(partition);
+        let record = BaseRecord { key: key.as_ref(), payload: value.as_ref(), headers, ..destination };
         producer.send(record).map_err(|(why, _)| why).expect("there is room");
     }
     producer.flush(TIMEOUT).expect("all is acknowledged");
@@ -234,8 +234,8 @@ fn nothing_is_sent_but_what_the_person_has_seen() {
     let site = Site::start(&[]);
     admin(&site, "topic create jobs letters payments");
     let letter = |value, offset: &str| {
-        let place = [("topic", "jobs"), ("partition", "0"), ("offset", offset)];
-        let headers = place.map(|(name, text)| (format!("__dlq.errors.{name}"), some(text)));
+        let origin = [("topic", "jobs"), ("partition", "0"), ("offset", offset)];
+        let headers = origin.map(|(name, text)| (format!("__dlq.errors.{name}"), some(text)));
         Record { key: some("key"), value, headers: headers.into() }
     };
     let job = record(some("key"), some("a-secret"), &[]);
@@ -299,8 +299,8 @@ fn no_record_of_an_aborted_or_open_transaction_is_sent_again() {
     producer.begin_transaction().expect("none is open");
     producer.send(BaseRecord::<str, str>::to("jobs").payload("job")).map_err(|(why, _)| why).expect("there is room");
     producer.flush(TIMEOUT).expect("it is acknowledged");
-    let place = [("topic", "jobs"), ("partition", "0"), ("offset", "0")];
-    let headers = place.map(|(name, text)| (format!("__dlq.errors.{name}"), some(text)));
+    let origin = [("topic", "jobs"), ("partition", "0"), ("offset", "0")];
+    let headers = origin.map(|(name, text)| (format!("__dlq.errors.{name}"), some(text)));
     write(&site, "letters", 0, &[Record { key: None, value: some("job"), headers: headers.into() }]);
     let root = site.log_in(ADMIN);
     let changes = [
@@ -332,8 +332,8 @@ fn a_letter_without_a_copy_warns_and_returns_no_record_that_was_stored_later() {
     let job = |value: Option<&str>, time: i64| json!({ "key": "key", "value": value, "timestamp_ms": time });
     produce("jobs", &[job(Some("earlier"), now - 1), job(None, now), job(Some("later"), now + 1)]);
     let letter = |offset| {
-        let place = [("topic", "jobs"), ("partition", "0"), ("offset", offset)];
-        let headers = place.map(|(name, text)| json!({ "key": format!("__dlq.errors.{name}"), "value": text }));
+        let origin = [("topic", "jobs"), ("partition", "0"), ("offset", offset)];
+        let headers = origin.map(|(name, text)| json!({ "key": format!("__dlq.errors.{name}"), "value": text }));
         json!({ "value": null, "headers": headers, "timestamp_ms": now })
     };
     produce("letters", &["0", "1", "2", "3"].map(letter));

@@ -116,7 +116,7 @@ fn an_outdated_keytab_is_named_until_it_is_renewed_and_moves_no_leader() {
 #[ignore = "run by tests/run"]
 fn a_node_without_its_keytab_hands_over_if_another_one_can_lead() {
     let nodes = Nodes::start();
-    let obstacle = |id| nodes.metric(id, "chronik_leadership_obstacle{reason=\"kerberos\"}");
+    let demotion_reason = |id| nodes.metric(id, "chronik_leadership_obstacle{reason=\"kerberos\"}");
     fs::remove_file(nodes.keytab(1)).expect("it exists");
     WAIT.until(
         "the others lead",
@@ -129,7 +129,7 @@ fn a_node_without_its_keytab_hands_over_if_another_one_can_lead() {
     for id in [2, 3] {
         fs::remove_file(nodes.keytab(id)).expect("it exists");
     }
-    WAIT.until("all have the obstacle", || [1, 2, 3].map(obstacle) == [Some(1); 3]);
+    WAIT.until("all have the obstacle", || [1, 2, 3].map(demotion_reason) == [Some(1); 3]);
     WAIT.until("all partitions have a leader", || nodes.led().into_iter().sum::<Option<u32>>() == Some(3));
 
     for id in [1, 2, 3] {

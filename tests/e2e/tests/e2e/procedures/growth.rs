@@ -39,7 +39,7 @@ fn consumer(cluster: &Cluster) -> BaseConsumer {
     config.set("isolation.level", "read_committed").set("fetch.wait.max.ms", "10").create().expect("a consumer")
 }
 
-fn place(topic: &str, offset: Offset) -> TopicPartitionList {
+fn offset_list(topic: &str, offset: Offset) -> TopicPartitionList {
     let mut list = TopicPartitionList::new();
     list.add_partition_offset(topic, 0, offset).expect("an offset");
     list
@@ -48,7 +48,7 @@ fn place(topic: &str, offset: Offset) -> TopicPartitionList {
 /// The committed values of a topic with one partition, with their offsets.
 fn read(cluster: &Cluster, topic: &str) -> Vec<(i64, String)> {
     let (consumer, mut values) = (consumer(cluster), Vec::new());
-    consumer.assign(&place(topic, Offset::Beginning)).expect("assigned");
+    consumer.assign(&offset_list(topic, Offset::Beginning)).expect("assigned");
     loop {
         match consumer.poll(TIMEOUT).expect("a record or the end") {
             Ok(record) => {
@@ -87,7 +87,7 @@ fn fill(cluster: &Cluster) -> BaseProducer {
     begin(&producer, PAYMENTS, &[("", "aborted")]);
     producer.abort_transaction(TIMEOUT).expect("aborted");
     begin(&producer, PAYMENTS, &[("", "open")]);
-    consumer(cluster).commit(&place(PAYMENTS, Offset::Offset(1)), CommitMode::Sync).expect("committed");
+    consumer(cluster).commit(&offset_list(PAYMENTS, Offset::Offset(1)), CommitMode::Sync).expect("committed");
     producer
 }
 
@@ -199,7 +199,7 @@ fn one_broker_grows_into_three_nodes_and_may_then_fail() {
         cluster.wait("the transaction has ended", |cluster| read(cluster, PAYMENTS).len() > 1);
         assert_eq!(read(cluster, PAYMENTS), [(0, "committed".into()), (4, "open".into())]);
         assert_eq!(read(cluster, COMPACTED), [(1, "only".into()), (2, "new".into())]);
-        let committed = consumer(cluster).committed_offsets(place(PAYMENTS, Offset::Invalid), TIMEOUT);
+        let committed = consumer(cluster).committed_offsets(offset_list(PAYMENTS, Offset::Invalid), TIMEOUT);
         assert_eq!(committed.expect("an answer").elements()[0].offset(), Offset::Offset(1));
         let (ok, said) =
             cluster.run(&["topic", "list", "--bootstrap", &logins, "--user", "alice", "--password-file", &password]);

@@ -47,7 +47,7 @@ fn write(cluster: &Cluster) -> BaseProducer {
     producer
 }
 
-fn places(topic: &str, offset: Offset) -> TopicPartitionList {
+fn offset_list(topic: &str, offset: Offset) -> TopicPartitionList {
     let mut list = TopicPartitionList::new();
     (0..PARTITIONS).for_each(|partition| list.add_partition_offset(topic, partition, offset).expect("an offset"));
     list
@@ -62,7 +62,7 @@ fn consumer(cluster: &Cluster, isolation: &str) -> BaseConsumer {
 /// The time and the value of each record, by partition and offset.
 fn read(cluster: &Cluster, topic: &str, isolation: &str) -> BTreeMap<(i32, i64), (Option<i64>, Vec<u8>)> {
     let consumer = consumer(cluster, isolation);
-    consumer.assign(&places(topic, Offset::Beginning)).expect("assigned");
+    consumer.assign(&offset_list(topic, Offset::Beginning)).expect("assigned");
     let (mut records, mut ended) = (BTreeMap::new(), std::collections::BTreeSet::new());
     while ended.len() < PARTITIONS as usize {
         match consumer.poll(TIMEOUT).expect("a record or an end") {
@@ -85,7 +85,9 @@ fn a_topic_with_aborted_transactions_is_restored_from_s3_through_kills_and_refus
     run(&cluster, &format!("topic create ledger --partitions {PARTITIONS} --replication-factor 3"));
     let _with_open_transaction = write(&cluster);
     let group = consumer(&cluster, "read_committed");
-    cluster.wait("it has committed", |_| group.commit(&places("ledger", Offset::Offset(4)), CommitMode::Sync).is_ok());
+    cluster.wait("it has committed", |_| {
+        group.commit(&offset_list("ledger", Offset::Offset(4)), CommitMode::Sync).is_ok()
+    });
     let bucket = store.settings.iter().filter(|it| !it.starts_with("remote.url="));
     let bucket: String = bucket.map(|setting| format!(" --set {setting}")).collect();
     proxy.refuse(7);
@@ -136,7 +138,7 @@ fn a_topic_with_aborted_transactions_is_restored_from_s3_through_kills_and_refus
         let [was, is] = ["ledger", "copy"].map(|topic| read(&cluster, topic, isolation));
         assert!(was == is && is.len() == each * PARTITIONS as usize, "{isolation}: {} and {}", was.len(), is.len());
     }
-    let expected = places("copy", Offset::Offset(4));
+    let expected = offset_list("copy", Offset::Offset(4));
     // The consumer may still know a coordinator that was killed.
     let found = Wait::at_most(TIMEOUT)
         .pause_ms(200)

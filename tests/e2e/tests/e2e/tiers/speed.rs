@@ -116,7 +116,7 @@ fn measure(name: &str, store: &Store) {
     let (address, count, mut results) = (cluster.bootstrap(), records::count(ROUND_MB), BTreeMap::<_, Vec<f64>>::new());
     let seconds = Duration::from_secs(ROUND_MB / WRITE_MB_PER_SECOND);
     for round in 0..=number("CHRONIK_TIERS_ROUNDS", 5).cast_signed() {
-        let mut note =
+        let mut record =
             |what: &'static str, value| results.entry(what).or_default().extend((round > 0).then_some(value));
         let write = |topic: &str, offsets| {
             let config = workload::client(&cluster);
@@ -127,12 +127,12 @@ fn measure(name: &str, store: &Store) {
         };
         let local = &format!("local-{round}");
         run(&cluster, &format!("topic create {local} --partitions 3"));
-        note("hot p99 in ms, writes to the local topic", write(local, 0..count));
+        record("hot p99 in ms, writes to the local topic", write(local, 0..count));
         let first = read(local, 0..count);
-        note("uploads of 100 MB/s in % of a processor", upload_cost(&cluster, local));
+        record("uploads of 100 MB/s in % of a processor", upload_cost(&cluster, local));
 
         let old = store.keys("/records/");
-        note("hot p99 in ms, writes with uploads", write(TOPIC, round * count..(round + 1) * count));
+        record("hot p99 in ms, writes with uploads", write(TOPIC, round * count..(round + 1) * count));
         until_all(&cluster, "lag_bytes", |bytes| bytes == 0);
         let end = until_all(&cluster, "remote_end", |_| true).into_iter().min().expect("partitions");
         until_all(&cluster, "local_start", |start| start >= end);
@@ -145,13 +145,13 @@ fn measure(name: &str, store: &Store) {
         let cold = consume(&address, TOPIC, offsets.clone(), f64::MAX, Duration::MAX);
         [("MB/s from the store directly", direct), ("MB/s through the broker", cold), ("MB/s, ratio", cold / direct)]
             .into_iter()
-            .for_each(|(what, value)| note(what, value));
-        note("hot p99 in ms, reads of a store that is away", store.away(|| read(TOPIC, offsets.clone())));
+            .for_each(|(what, value)| record(what, value));
+        record("hot p99 in ms, reads of a store that is away", store.away(|| read(TOPIC, offsets.clone())));
         let (remote, second) = (read(TOPIC, offsets), read(local, 0..count));
-        note("hot p99 in ms, reads of the store", remote);
-        note("hot p99 in ms, reads of the local topic", second);
-        note("hot p99 in ms, the store minus the local topic", remote - second);
-        note("hot p99 in ms, noise: the local topic minus its repetition", first - second);
+        record("hot p99 in ms, reads of the store", remote);
+        record("hot p99 in ms, reads of the local topic", second);
+        record("hot p99 in ms, the store minus the local topic", remote - second);
+        record("hot p99 in ms, noise: the local topic minus its repetition", first - second);
     }
     // The records of a backlog are no longer in the page cache.
     run(&cluster, "topic create backlog --partitions 3");

@@ -52,7 +52,7 @@ impl Operator<'_> {
         };
         let run = |words: &str| self.run(&words.replace("NAME", name));
         let list = |json: &Value| json.as_array().cloned().unwrap_or_default();
-        let is_kept = |json: &Value| list(json).iter().any(|kept| kept["topic"] == name);
+        let is_soft_deleted = |json: &Value| list(json).iter().any(|entry| entry["topic"] == name);
 
         run("topic create NAME --partitions 3 --replication-factor 2 --config chronik.durability=replicated");
         until("topic replicas NAME 3", &|json| json["state"] == "done");
@@ -72,7 +72,7 @@ impl Operator<'_> {
         run("topic shadow NAME --stop");
 
         run("topic delete NAME");
-        until("topic list --deleted", &is_kept);
+        until("topic list --deleted", &is_soft_deleted);
         assert!(run("topic restore NAME").contains("partitions: 3, replicas: 3"));
 
         // Each leader lets the controller hide its records.
@@ -88,7 +88,7 @@ impl Operator<'_> {
         run("topic configure NAME cleanup.policy=compact");
         until("topic compact NAME", &|json| json["requested"] == true);
         run("topic delete NAME --now");
-        until("topic list --deleted", &|json| !is_kept(json));
+        until("topic list --deleted", &|json| !is_soft_deleted(json));
         fields
     }
 }

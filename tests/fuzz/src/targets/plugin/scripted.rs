@@ -170,10 +170,10 @@ pub(super) fn call_complete(context: u64, result: &ck_result) {
 }
 
 /// Completes a pending call by its index. If there is none, completes the last one.
-pub(super) fn complete(handle: *mut c_void, place: usize) {
+pub(super) fn complete(handle: *mut c_void, index: usize) {
     let drawn = with(handle, |script| {
-        let place = place.min(script.pending.len().checked_sub(1)?);
-        let context = script.pending.remove(place);
+        let index = index.min(script.pending.len().checked_sub(1)?);
+        let context = script.pending.remove(index);
         script.past.push(context);
         let status = if script.byte() % 2 == 0 { abi::OK } else { script.status() };
         let mut result = script.result(status);
@@ -427,7 +427,7 @@ unsafe extern "C" fn entry(host: *const ck_host) -> *const ck_plugin {
 }
 
 pub(super) fn start(table: Option<&Table>, start: Start, as_newer: bool) -> Result<PluginEngine, String> {
-    let _turn = lock(&STARTING);
+    let _guard = lock(&STARTING);
     *lock(&STARTS) = Some(start);
     let table = table.map_or(std::ptr::null(), |table| &raw const table.0);
     ENTERED.store(table.cast_mut(), Ordering::Release);

@@ -60,7 +60,7 @@ struct History {
 }
 
 impl History {
-    fn note(&mut self, sent: Sent) {
+    fn record(&mut self, sent: Sent) {
         let known = self.known.entry((sent.to, sent.kind)).or_insert(sent);
         if known.number < sent.number {
             *known = sent;
@@ -74,7 +74,7 @@ impl History {
     }
 
     /// To be called when an InitProducerId arrives, and when it is answered: it may have waited for its coordinator.
-    fn note_initialise(&mut self, sent: Sent) {
+    fn record_initialise(&mut self, sent: Sent) {
         self.has_late_initialise |= sent.number < self.last_initialise && !self.is_overtaken(sent);
         self.last_initialise = self.last_initialise.max(sent.number);
     }
@@ -144,8 +144,8 @@ impl Limits {
                 return None;
             }
             Some(Box::new(move |response: R| match kind {
-                Kind::Produce if response.code() == ErrorCode::NONE => limits.history.borrow_mut().note(sent),
-                Kind::Initialise => limits.history.borrow_mut().note_initialise(sent),
+                Kind::Produce if response.code() == ErrorCode::NONE => limits.history.borrow_mut().record(sent),
+                Kind::Initialise => limits.history.borrow_mut().record_initialise(sent),
                 _ => {}
             }))
         }
@@ -155,10 +155,10 @@ impl Limits {
     fn may_arrive(&self, sent: Sent, is_abandoned: bool) -> bool {
         let mut history = self.history.borrow_mut();
         if sent.kind != Kind::Produce {
-            history.note(sent);
+            history.record(sent);
         }
         if sent.kind == Kind::Initialise {
-            history.note_initialise(sent);
+            history.record_initialise(sent);
             if sent.identity != Identity::NONE && sent.identity == history.identity {
                 history.initialises_arrived += 1;
             }

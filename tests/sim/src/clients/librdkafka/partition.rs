@@ -17,7 +17,7 @@ use std::time::Duration;
 pub(super) struct Batch {
     /// Its entry in the ledger, and the indexes of its records there.
     pub entry: u64,
-    pub places: Range<u64>,
+    pub record_indexes: Range<u64>,
     pub first_id: i64,
     pub produced: Duration,
     /// The number of attempts that may have stored it, as the client counts them.
@@ -27,7 +27,7 @@ pub(super) struct Batch {
 
 impl Batch {
     fn records(&self) -> i64 {
-        (self.places.end - self.places.start).cast_signed()
+        (self.record_indexes.end - self.record_indexes.start).cast_signed()
     }
 
     fn last_id(&self) -> i64 {
@@ -79,8 +79,9 @@ pub(super) struct Partition {
 }
 
 impl Partition {
-    pub fn push(&mut self, entry: u64, places: Range<u64>, now: Duration) {
-        let batch = Batch { entry, places, first_id: self.produced_id + 1, produced: now, retries: 0, was_sent: false };
+    pub fn push(&mut self, entry: u64, record_indexes: Range<u64>, now: Duration) {
+        let batch =
+            Batch { entry, record_indexes, first_id: self.produced_id + 1, produced: now, retries: 0, was_sent: false };
         self.produced_id = batch.last_id();
         self.queue.push_back(batch);
     }
@@ -156,8 +157,8 @@ impl Partition {
     fn retry(&mut self, mut batch: Batch, attempts: u32) -> Reaction {
         batch.retries += attempts;
         self.drains = true;
-        let place = self.queue.partition_point(|waiting| waiting.first_id < batch.first_id);
-        self.queue.insert(place, batch);
+        let index = self.queue.partition_point(|waiting| waiting.first_id < batch.first_id);
+        self.queue.insert(index, batch);
         Reaction::Retry
     }
 

@@ -142,13 +142,13 @@ impl Producer {
 
     /// Adds a batch with this number of records to the queue.
     pub fn produce(&mut self, index: i32, records: u64) {
-        let (entry, places) = {
+        let (entry, record_indexes) = {
             let mut ledger = self.simulation.ledger.borrow_mut();
             let entry = self.transaction.as_ref().map_or_else(|| ledger.begin(None), |it| it.entry);
             (entry, ledger.add_records(entry, records))
         };
         let now = self.simulation.sim.elapsed();
-        self.partition(index).push(entry, places, now);
+        self.partition(index).push(entry, record_indexes, now);
     }
 
     /// Works for this time.
@@ -291,9 +291,11 @@ impl Producer {
             while self.partition(index).in_flight.len() < IN_FLIGHT_MAX
                 && let Some((mut batch, sequence)) = self.partition(index).next(identity)
             {
-                let (entry, places) = (batch.entry, batch.places.clone());
-                self.log(|| format!("sends {entry}:{places:?} as {sequence} of partition {index} to n{leader}"));
-                let request = self.request(index, entry, places, sequence);
+                let (entry, record_indexes) = (batch.entry, batch.record_indexes.clone());
+                self.log(|| {
+                    format!("sends {entry}:{record_indexes:?} as {sequence} of partition {index} to n{leader}")
+                });
+                let request = self.request(index, entry, record_indexes, sequence);
                 let sent = self.send(Kind::Produce, leader, PRODUCE, &request);
                 let has_failed = sent.is_none();
                 batch.was_sent |= !has_failed;
@@ -308,14 +310,15 @@ impl Producer {
     }
 
     /// Each request has one batch.
-    fn request(&self, index: i32, entry: u64, places: Range<u64>, sequence: i64) -> ProduceRequest {
+    fn request(&self, index: i32, entry: u64, record_indexes: Range<u64>, sequence: i64) -> ProduceRequest {
         let Identity { producer, epoch } = self.identity;
         let mut builder = Builder::new(Timestamp(1)).idempotent(producer, epoch, sequence as i32);
         if self.is_transactional() {
             builder = builder.transactional();
         }
-        for place in places {
-            builder.push(&RecordOut { value: Some(format!("{entry}:{place}").as_bytes()), ..RecordOut::default() });
+        for record_index in record_indexes {
+            builder
+                .push(&RecordOut { value: Some(format!("{entry}:{record_index}").as_bytes()), ..RecordOut::default() });
         }
         let batch = builder.build();
         let records: Bytes = [&batch.header.to_bytes()[..], &batch.records].concat().into();

@@ -71,8 +71,8 @@ fn decode(mut bytes: Bytes) -> Option<Share> {
 /// Assigns the partitions to the members in turn.
 fn share_out(members: &[String], all: &Share) -> BTreeMap<String, Bytes> {
     let mut shares: BTreeMap<&String, Share> = members.iter().map(|member| (member, Share::new())).collect();
-    for (place, what) in all.iter().enumerate() {
-        if let Some(share) = members.get(place % members.len().max(1)).and_then(|member| shares.get_mut(member)) {
+    for (index, what) in all.iter().enumerate() {
+        if let Some(share) = members.get(index % members.len().max(1)).and_then(|member| shares.get_mut(member)) {
             share.push(what.clone());
         }
     }
@@ -104,7 +104,7 @@ impl Member {
         // Read before joining, so that topics created after the assignment make the member rejoin.
         let known_topics = self.simulation.to_be_read();
         let Some(joined) = self.join().await else { return true };
-        match self.noted(joined.error_code) {
+        match self.record_code(joined.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::MEMBER_ID_REQUIRED => {
                 self.id = joined.member_id.to_string();
@@ -240,7 +240,7 @@ impl Member {
             })
         };
         let response = self.ask(SYNC_GROUP, &request, JOINS_WITHIN, look).await?;
-        let code = self.noted(response.error_code);
+        let code = self.record_code(response.error_code);
         if code != ErrorCode::NONE {
             return Some(Err(code));
         }
@@ -261,6 +261,6 @@ impl Member {
             ..Default::default()
         };
         let response = self.ask(HEARTBEAT, &request, PATIENCE, |_| Box::new(|_| {})).await?;
-        Some(self.noted(response.error_code))
+        Some(self.record_code(response.error_code))
     }
 }

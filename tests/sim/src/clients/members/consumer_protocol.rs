@@ -7,7 +7,7 @@ use crate::facts::{Fact, FactQueue};
 use crate::node::SESSION_MS;
 use crate::rt::SIMULATION;
 use chronik_core::group::consumer::state::ConsumerGroup;
-use chronik_core::group::roster::records::Target;
+use chronik_core::group::group_members::records::Target;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_kafka::broker::Broker;
 use chronik_proto_kafka::api::consumer_group_heartbeat::{
@@ -235,7 +235,7 @@ impl Member {
             })
         };
         let response = self.ask(CONSUMER_GROUP_HEARTBEAT, &request, PATIENCE, look).await?;
-        let code = self.noted(response.error_code);
+        let code = self.record_code(response.error_code);
         let membership = self.membership.as_mut()?;
         match code {
             ErrorCode::NONE => {

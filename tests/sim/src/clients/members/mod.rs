@@ -275,7 +275,7 @@ impl Member {
     }
 
     /// Records that the coordinator must be found again, if the error says so.
-    fn noted(&mut self, code: i16) -> ErrorCode {
+    fn record_code(&mut self, code: i16) -> ErrorCode {
         let code = ErrorCode(code);
         if matches!(code, ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE) {
             self.coordinator = None;
@@ -402,7 +402,7 @@ impl Member {
             outcomes(&response).into_iter().map(|(_, code)| code).filter(|code| *code != 0).collect();
         // A deleted topic does not keep the others from being committed, and must not hide their errors.
         let of_others = failed.iter().find(|code| ErrorCode(**code) != ErrorCode::UNKNOWN_TOPIC_ID);
-        Some(self.noted(of_others.or(failed.first()).copied().unwrap_or(0)))
+        Some(self.record_code(of_others.or(failed.first()).copied().unwrap_or(0)))
     }
 
     /// The group's committed offsets, or zero, without deleted topics. `None` if they are not available now.
@@ -432,7 +432,7 @@ impl Member {
         };
         let response = self.ask(OFFSET_FETCH, &request, PATIENCE, look).await?;
         let code = response.groups.first()?.error_code;
-        if self.noted(code) != ErrorCode::NONE {
+        if self.record_code(code) != ErrorCode::NONE {
             return None;
         }
         let position = |(log, offset, epoch): (LogId, i64, i32)| {

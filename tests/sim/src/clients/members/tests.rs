@@ -18,7 +18,7 @@ fn a_member_that_gets_a_partition_of_a_deleted_topic_continues_at_its_offset_aft
         let now: Timestamp = simulation.sim.now(node.context.process).wall;
         let wanted = [TopicRef { name: None, id: log.topic }];
         let delete =
-            move |image: &Image| controller::keep_deleted_topics(image, controller::delete_topics(image, &wanted), now);
+            move |image: &Image| controller::soft_delete_topics(image, controller::delete_topics(image, &wanted), now);
         simulation.decide(&node, delete, |_| {});
         simulation.until_all_nodes_have(false).await;
         member.own(BTreeSet::from([log]));

@@ -60,7 +60,7 @@ impl Fault {
         matches!(self, Rot | LastSegment | LostEnd | LostSegment | Control | LostLog | Directory | Metadata)
     }
 
-    pub fn can_leave_spares(self) -> bool {
+    pub fn can_leave_stale_copies(self) -> bool {
         matches!(self, DiskPulled | DiskLost | DiskOld | DiskIdentity | Move)
     }
 

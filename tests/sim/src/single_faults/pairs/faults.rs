@@ -31,7 +31,7 @@ pub struct Machine {
     pub has_damaged_files: bool,
     pub has_lost_disk: bool,
     /// It has had a fault after which a log can be a stale copy.
-    pub may_have_spares: bool,
+    pub may_have_stale_copies: bool,
     /// The node cannot start until it gets a data directory.
     pub lacks_directory: bool,
     /// The lost disks, which may return.
@@ -126,7 +126,7 @@ impl Pair {
             _ => self.stop_in_order(node).await?,
         }
         self.check_copies()?;
-        self.note(|| format!("{fault:?}: n{node}"));
+        self.record(|| format!("{fault:?}: n{node}"));
         let before = self.batches_on_disks();
         if !self.take_effect(fault, node, &are_further) {
             self.count("remedy not needed: the first fault has left nothing for the second");
@@ -134,11 +134,11 @@ impl Pair {
         if is_unnoticed {
             self.name_without_inventory(before.difference(&self.batches_on_disks()).copied().collect());
         }
-        self.note_copies();
+        self.record_copies();
         self.machine(node, |it| {
             it.has_damaged_files |= fault.damages_files();
             it.has_lost_disk |= matches!(fault, Fault::DiskLost | Fault::DiskOld);
-            it.may_have_spares |= fault.can_leave_spares() && !is_refused_move;
+            it.may_have_stale_copies |= fault.can_leave_stale_copies() && !is_refused_move;
         });
         if was_running && fault != Fault::Down {
             self.start(node);
@@ -240,13 +240,13 @@ impl Pair {
             let has_joined = self.run.broker(node).is_some();
             let (disk, directory) = self.machine(node, |it| (it.lost_disk.take(), it.lost_directory.take()));
             if let Some(disk) = disk {
-                self.note(|| format!("the lost further disk of n{node} returns"));
+                self.record(|| format!("the lost further disk of n{node} returns"));
                 self.move_disk_away(node);
                 self.mount(node, disk);
                 has_returned = true;
             }
             if let Some(former) = directory.filter(|_| !has_joined) {
-                self.note(|| format!("the lost data directory of n{node} returns"));
+                self.record(|| format!("the lost data directory of n{node} returns"));
                 self.run.stop(node).await?;
                 self.run.simulation.with_slot(node, |slot| {
                     (slot.disks.metadata, slot.disks.records) = (former.metadata, former.records);
@@ -258,7 +258,7 @@ impl Pair {
         }
         if has_returned {
             self.check_copies()?;
-            self.note_copies();
+            self.record_copies();
             self.count("remedy delayed: a lost disk has returned");
         }
         Ok(has_returned)

@@ -10,7 +10,7 @@ mod operator;
 mod orders;
 mod records;
 
-use super::case::{FileFault, Moment, Place, Role};
+use super::case::{FileFault, FilePosition, Moment, Role};
 use super::files::KINDS;
 use super::{PREPARED, Run, Setup};
 use crate::check::Violation;
@@ -57,8 +57,13 @@ struct Pair {
 pub(crate) fn run(case: Case, trace_output: TraceOutput) -> Outcome {
     // The nodes are those of this single fault, which is never injected.
     let file = KINDS.iter().find(|kind| kind.name == "disk-last-segment").expect("it is listed");
-    let single =
-        super::Case { file, fault: FileFault::WrongBit, place: Place::End, role: Role::Leader, moment: Moment::Stop };
+    let single = super::Case {
+        file,
+        fault: FileFault::WrongBit,
+        position: FilePosition::End,
+        role: Role::Leader,
+        moment: Moment::Stop,
+    };
     let setup = Setup { case: single, drives: Default::default(), is_pair: true };
     let mut scenario = setup.scenario();
     scenario.node.several_disks.outlast_wipes = true;
@@ -100,7 +105,7 @@ impl Pair {
         &NODES[..self.case.replicas]
     }
 
-    fn note(&self, what: impl FnOnce() -> String) {
+    fn record(&self, what: impl FnOnce() -> String) {
         self.run.simulation.sim.log(|| format!("-- {}", what()));
     }
 
@@ -219,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_spare_on_the_disk_that_is_given_up_leads_if_it_is_the_best_log() {
+    fn a_stale_copy_on_the_disk_that_is_given_up_leads_if_it_is_the_best_log() {
         let seen = passed("disk-identity/disk-lost/two-nodes/before/2");
         assert!(seen.contains_key("remedy: disk given up") && !seen.contains_key(records::LOST), "{seen:?}");
     }

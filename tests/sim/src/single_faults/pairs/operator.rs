@@ -233,7 +233,7 @@ impl Pair {
     async fn follow(&self, step: &[Offer]) -> Result<(), Violation> {
         let mut name = "";
         for offer in step {
-            self.note(|| format!("the operator follows {:?} of n{}", offer.remedy, offer.node));
+            self.record(|| format!("the operator follows {:?} of n{}", offer.remedy, offer.node));
             self.followed.borrow_mut().push(offer.remedy.clone());
             name = self.carry_out(offer).await?;
         }

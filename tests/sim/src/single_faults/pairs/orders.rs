@@ -74,7 +74,7 @@ impl Pair {
         if log != self.logs[0] {
             logs = self.serving_logs(log);
             // If the serving log was removed, the disk of the replica may have only a stale copy.
-            logs.retain(|(node, _)| !self.machine(*node, |it| it.may_have_spares && it.has_damaged_files));
+            logs.retain(|(node, _)| !self.machine(*node, |it| it.may_have_stale_copies && it.has_damaged_files));
         }
         logs.into_iter().flat_map(|(_, batches)| batches).collect()
     }
@@ -96,7 +96,7 @@ impl Pair {
     }
 
     fn name(&self, batches: Vec<Number>) {
-        self.note(|| format!("the order may lose the batches {batches:?}"));
+        self.record(|| format!("the order may lose the batches {batches:?}"));
         self.ledger.borrow_mut().named.extend(batches);
     }
 
@@ -105,7 +105,7 @@ impl Pair {
         let Some(node) = node.or(NODES.into_iter().find(|node| self.run.broker(*node).is_some())) else { return };
         let gives_up_damage = matches!(order, Order::GiveUpDamage { .. });
         let loss = self.operate_on(node, DescribeLoss { order }).await.unwrap_or_default();
-        self.note_printed(&loss, Number::MAX, gives_up_damage);
+        self.record_printed(&loss, Number::MAX, gives_up_damage);
     }
 
     /// Starts a node whose options accept a loss, and takes the inventory that it logs.
@@ -118,12 +118,12 @@ impl Pair {
             self.run.sleep(Duration::from_millis(50)).await;
         }
         let loss = self.run.broker(node).and_then(|broker| broker.partitions.logged_loss());
-        self.note_printed(&loss.unwrap_or_default(), last, false);
+        self.record_printed(&loss.unwrap_or_default(), last, false);
     }
 
     /// `last` is the last batch that was acknowledged before the order.
-    fn note_printed(&self, loss: &Loss, last: Number, gives_up_damage: bool) {
-        self.note(|| format!("the inventory has {loss:?}"));
+    fn record_printed(&self, loss: &Loss, last: Number, gives_up_damage: bool) {
+        self.record(|| format!("the inventory has {loss:?}"));
         let ledger = &mut *self.ledger.borrow_mut();
         for (number, written) in ledger.acknowledged.range(..=last) {
             let name = format!("{}-0", self.topic_of(written.log));
@@ -220,7 +220,7 @@ impl Pair {
             true => self.operate_on(node, ForgetDisk { path, gives_up, dry_run: false }).await,
             false => self.operate_on(node, ReplaceDisk { path, gives_up, dry_run: false }).await,
         };
-        self.note(|| format!("the order ends with {outcome:?}"));
+        self.record(|| format!("the order ends with {outcome:?}"));
         if outcome.is_none() {
             return "remedy: refused for a disk";
         }

@@ -133,7 +133,7 @@ impl Pair {
         let request = ProduceRequest { transactional_id: None, acks: -1, timeout_ms: 2_000, topic_data: vec![topic] };
         let response = self.client.call(leader, 13, &request, PATIENCE).await?;
         let (_, base) = outcome(&response).filter(|(code, _)| *code == 0)?;
-        self.note(|| format!("batch {number} is acknowledged at offset {base} of {}", self.topic_of(log)));
+        self.record(|| format!("batch {number} is acknowledged at offset {base} of {}", self.topic_of(log)));
         // A fault may have taken its disk while the answer was on its way.
         let was_in_flight = number <= self.ledger.borrow().requests_at_look;
         let is_intact = !was_in_flight || self.batches_on_disks().contains(&number);
@@ -159,7 +159,7 @@ impl Pair {
         found
     }
 
-    /// Call it before each fault and each return of a disk, and [`Self::note_copies`] after it.
+    /// Call it before each fault and each return of a disk, and [`Self::record_copies`] after it.
     pub(super) fn check_copies(&self) -> Result<(), Violation> {
         let found = self.batches_on_disks();
         let ledger = self.ledger.borrow();
@@ -171,7 +171,7 @@ impl Pair {
         violation(LAST_COPY, format!("no disk is left with {}", self.describe(destroyed)))
     }
 
-    pub(super) fn note_copies(&self) {
+    pub(super) fn record_copies(&self) {
         let mut found = self.batches_on_disks();
         let mut ledger = self.ledger.borrow_mut();
         found.retain(|number| ledger.acknowledged.contains_key(number));

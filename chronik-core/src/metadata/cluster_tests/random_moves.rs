@@ -6,7 +6,8 @@ use super::super::snapshot::config_record;
 use super::moves::set;
 use super::*;
 use crate::rng::{Rng, Seed};
-use std::time::{Duration, Instant};
+use rustix::time::{ClockId, clock_gettime};
+use std::time::Duration;
 
 fn create(cluster: &Cluster, number: u8, partitions: i32, replication_factor: i16, min: u64) -> Decision<()> {
     let configs = vec![("min.insync.replicas".into(), Some(min.to_string()))];
@@ -132,11 +133,14 @@ fn rounds_with_200_nodes_and_100_000_partitions_are_cheap() {
         apply(&mut cluster, &[config_record(&ConfigResource::Topic(format!("t{number}")), REPLICAS, Some("2".into()))]);
     }
     let round = |cluster: &Cluster| {
-        let began = Instant::now();
+        // Processor time, which other work on the machine does not lengthen.
+        let used = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("it is positive");
+        let before = used();
         let moves = plan_moves(&cluster.image, &[]).reply.moves;
-        eprintln!("a round took {:?}", began.elapsed());
+        let took = used() - before;
+        eprintln!("a round took {took:?}");
         // It takes a tenth of a second, and would take much longer if each partition considered all brokers.
-        assert!(began.elapsed() < Duration::from_secs(5), "{:?}", began.elapsed());
+        assert!(took < Duration::from_secs(5), "{took:?}");
         moves
     };
     assert_eq!(round(&cluster), MOVES_MAX);

@@ -1,4 +1,4 @@
-//! Says how much a change would delete.
+//! Returns texts that say how much a change would delete.
 
 use crate::text::counted;
 use chronik_client::{Client, ClientError, EARLIEST, LATEST, To, Topic};
@@ -6,7 +6,7 @@ use chronik_core::causes::with_causes;
 use chronik_core::metadata::controller::forecast::Order;
 use chronik_wire::operations::DescribeLoss;
 
-/// What [`inventory`] prints.
+/// Lines that list the copies which an order affects, and what it would lose.
 pub fn inventory_lines(client: &mut Client, order: Order) -> Vec<String> {
     let to = if let Order::GiveUpDisk { node, .. } = order { To::Node(node) } else { To::Any };
     match client.operate_at(to, &DescribeLoss { order }, "listing the copies") {

@@ -1,4 +1,4 @@
-//! Reads the configurations of topics, groups and brokers, and plans their changes.
+//! Reads the configurations of topics, groups and brokers, and plans and applies their changes.
 
 use crate::announce::inventory_lines;
 use crate::failure::Failure;

@@ -7,7 +7,7 @@
 //!   [`announce`], [`rights`], [`mirror_locks`]: what is checked before.
 //! - [`produce`]: builds records. [`filter`]: selects them. [`record_json`], [`java_types`]: show them.
 //! - [`values`], [`offsets`], [`names`]: parse what people type. [`text`]: formats sizes and dates.
-//! - [`failure`], [`hints`]: errors, with their remedies. [`tls`]: the certificates of outgoing connections.
+//! - [`failure`], [`hints`]: errors, with their remedies. [`tls`]: TLS for outgoing connections.
 
 pub mod announce;
 pub mod configs;

@@ -1,4 +1,5 @@
-//! Changes of topics: one module for each. [`guards`]: warnings before a deletion.
+//! Changes of topics: one module for each. [`guards`]: refusals and warnings before a deletion.
+//! [`patterns`]: matches the names of topics.
 
 pub mod change;
 pub mod create;

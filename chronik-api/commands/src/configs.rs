@@ -1,4 +1,5 @@
-//! The configurations of topics, groups and brokers, as commands read and change them.
+//! The flags and the output of the commands that show and change configurations of topics, groups and brokers.
+//! [`chronik_admin::configs`] reads and changes them.
 
 use super::ClientArgs;
 use super::announce::DryRun;

@@ -5,7 +5,8 @@
 //! - [`topic`], [`group`], [`transaction`], [`acl`], [`quota`], [`user`], [`broker`], [`cluster`], [`produce`], [`consume`],
 //!   [`schema`], [`mirror`], `client`, `disk`: one command each.
 //! - [`ClientArgs`], [`profile`], [`security`], [`properties`]: how the commands connect and log in.
-//!   `current`: how they avoid a node that is cut off.
+//!   `current`: how they avoid a node that is cut off. `cluster_choice`: which cluster they use.
+//! - `configs`, `password`, `signals`, `topic_patterns`: parts of several commands.
 //! - [`output`]: prints tables and JSON. [`announce`]: says what a command will destroy.
 //! - [`follow`]: waits for the cluster. [`moves`]: follows replicas that move.
 

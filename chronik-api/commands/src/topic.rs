@@ -1,5 +1,5 @@
 //! The arguments of `chronik topic`. [`create`], [`delete`], [`compact`]: one command each. [`show`]: `list|describe`.
-//! [`change`]: `configure|add-partitions|delete-records`.
+//! [`change`]: `add-partitions|delete-records`. [`crate::configs`]: `configure`.
 //! [`engines`]: `shadow|move-storage`. [`replicas`]: `replicas`. [`undo`]: `restore|erase`.
 
 pub mod change;

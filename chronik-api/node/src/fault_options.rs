@@ -1,4 +1,4 @@
-//! The part of the start options that makes a broker one for tests. [`chronik_api::faults`] implements and exports it.
+//! The part of the start options that makes a broker one for tests. `chronik_api::faults` implements and exports it.
 
 use chronik_runtime::Runtime;
 use chronik_runtime::clock::Clock;

@@ -5,6 +5,7 @@
 //! - [`connection`]: one connection to a broker, with its login ([`sasl`]) and its requests in flight. [`stream`]: what
 //!   carries them.
 //! - [`security`]: how to encrypt connections and log in. `changes`: a client that repeats no change.
+//! - `controller`: finds the controller.
 //! - [`groups`], [`offsets`], [`shares`]: the members and the offsets of groups.
 //! - [`producer`]: writes records. [`partitioner`]: the partitions of keys.
 //! - `operations`, `mirrors`, `registry`: the requests for which Kafka has no API.

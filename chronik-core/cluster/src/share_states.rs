@@ -1,6 +1,6 @@
 //! The share coordinators of this broker: those of the partitions of `__share_group_state` that it leads.
 //!
-//! [`crate::coordinators`] runs them. The share partitions whose states they store are in [`chronik_kafka::shares`].
+//! [`crate::coordinators`] runs them. The share partitions whose states they store are in `chronik_kafka::shares`.
 
 use crate::coordinators::lookup::{CoordinatorLookup, LookupContext};
 use crate::coordinators::shard::Shard;

@@ -21,6 +21,9 @@
 //! - `internal_topics`: creates the topics of streams groups. `group_lag`: the lag in the partitions of other nodes.
 //! - [`shares`]: the share partitions that this broker leads. [`own_requests`]: requests of this broker itself.
 //! - [`registry`]: asks the schema registry in the name of a client. `callers`: sends requests to any node in the name of one.
+//! - `broker`: the state that all handlers share. `authentication`: SASL requests. `audited`: audit events.
+//! - `undo`: operations on soft-deleted data. `move_report`: reports of replica moves. `loggers`: log levels.
+//! - `redirects`: notices consumers that ignore their preferred replica. `platform`: the calls that only Linux has.
 
 pub mod answer;
 pub mod audited;

@@ -1,4 +1,4 @@
-//! Whose a log is and how new it is, and what follows from that.
+//! Decides whether a log on a node is served (own), deleted (removed), or kept and reported (stray).
 //!
 //! A log stores a [`LogIdentity`] among its values. [`Image::judge_log`] compares it with the metadata:
 //!

@@ -116,7 +116,7 @@ pub(crate) const VERSION_BITS: u32 = 40;
 /// The versions of later generations would be negative.
 const GENERATION_MAX: u32 = (i64::MAX >> VERSION_BITS) as u32;
 
-/// The [`Mark`] of an owner in the store. Its key has all fields.
+/// An object in the store that names the store's owner. Its key has all fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Claim {
     pub generation: u32,

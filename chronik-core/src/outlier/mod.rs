@@ -1,5 +1,5 @@
 //! Outlier detection: judges a node by its progress, and by its agreement with its peers. A node that differs from them
-//! reports a demotion reason ([`crate::metadata::obstacles`]). If all nodes have the same fault, none does.
+//! reports a demotion reason ([`crate::metadata::demotion_reasons`]). If all nodes have the same fault, none does.
 //!
 //! - [`clock`]: the time that a majority of the voters has reached.
 //! - [`downtime`]: the time of a single voter after a start.

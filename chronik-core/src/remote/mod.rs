@@ -13,7 +13,7 @@
 //!
 //! - **Only the current leader commits**, and each version follows the previous one ([`crate::metadata::remote`]).
 //! - **A local log is trimmed only below [`Pointer::floor`]** of applied metadata. Each later leader knows that pointer.
-//! - **Local records are deleted only after their objects were read back** (`cover`), or below the log start.
+//! - **Local records are deleted only after their objects were read back** ([`redundancy`]), or below the log start.
 //! - **A manifest drops a lost object only for new ones with its records** that were read back (`replace`).
 //! - **Below the floor the remote tier counts.** A replica whose log does not continue it is reset before it leads ([`Floor`]).
 //! - **An object is deleted only if no current or future manifest can name it** ([`garbage`]).
@@ -21,6 +21,10 @@
 //!
 //! [`store`]: the contract of object stores. [`keys`], [`manifest`], [`object`], [`offsets`], [`schemas`], `shares`, [`earlier`]: what is stored.
 //! [`plan`]: when records are uploaded, and when they expire. `stream`: replication through the same store.
+//!
+//! [`Pointer`]: crate::metadata::remote::Pointer
+//! [`Pointer::floor`]: crate::metadata::remote::Pointer::floor
+//! [`Floor`]: crate::metadata::remote::Floor
 
 pub mod earlier;
 pub mod garbage;

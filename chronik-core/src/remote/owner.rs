@@ -8,6 +8,8 @@
 //!
 //! Each new owner begins a **generation** of the store with a **grant**: a claim that someone has written for its metadata. The
 //! versions of its manifests begin at [`first_version`], so the name of each object shows its generation.
+//!
+//! [`first_version`]: crate::metadata::ownership::first_version
 
 use super::keys::Name;
 use crate::ids::NodeId;

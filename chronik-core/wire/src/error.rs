@@ -1,4 +1,5 @@
-//! Why a request failed. The messages name no flags and no commands: the commands add these hints.
+//! Why a request of the Kafka client failed ([`ClientError`]).
+//! The messages name no flags and no commands: the commands add these hints.
 
 use crate::printable;
 use chronik_proto_kafka::{ErrorCode, Str};
@@ -60,7 +61,8 @@ pub enum ClientError {
     Refused { doing: String, code: ErrorCode, message: Option<String> },
 }
 
-/// The name of an error. The code of [`chronik_client::fetcher::not_now`] only makes callers try again, and would mislead.
+/// The name of an error. The code of `chronik_client::fetcher::not_now` only makes callers try again, and would
+/// mislead.
 fn name(code: ErrorCode, message: Option<&str>) -> String {
     let is_explained = code == ErrorCode::LEADER_NOT_AVAILABLE && message.is_some_and(|it| !it.is_empty());
     if is_explained { String::new() } else { format!(": {code}") }

@@ -5,7 +5,7 @@
 //! - [`operations`]: the commands and reports for which Kafka has no API. [`status`], [`health`]: two large reports.
 //! - [`schemas`]: the requests of the schema registry, and the encoding of records with schemas.
 //! - [`compression`], [`scram`]: the codecs of batches, and the login with a password.
-//! - [`error`]: why a request failed.
+//! - [`error`]: why a request of the Kafka client failed.
 
 pub mod compression;
 pub mod error;

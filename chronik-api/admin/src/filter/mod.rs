@@ -2,7 +2,7 @@
 //!
 //! - `condition`: parses `--where`. `fields`: finds a path in JSON. `comparison` and `number`: compare what was found.
 //! - `pattern`: `--grep`, and the page's search for text. `escapes`: lets them find what JSON has escaped.
-//! - `hints`: why a condition cannot match. `marks`: where a record matches.
+//! - `hints`: why a condition cannot match. `highlights`: where a record matches.
 //!
 //! Conditions on stored bytes are checked first, and do not decode. A key or a value is decoded only if a condition needs it,
 //! and once; Protobuf once for paths and once for patterns. Each condition takes time in proportion to the size of the record.

@@ -1,4 +1,4 @@
-//! Warnings about records that a group will not get after a topic is deleted or restored.
+//! Warnings about records that a share group will not get after a topic is deleted or restored.
 
 use crate::configs::{Described, Owner};
 use crate::hints::explained;

@@ -1,4 +1,4 @@
-//! The schemas that copied records name.
+//! Collects the schema ids that occur in copied records.
 
 use chronik_core::batch::Record;
 use chronik_schema::framing::Framed;

@@ -1,4 +1,4 @@
-//! Asks a registry for one schema.
+//! Asks a registry for one schema, and converts the registry's errors.
 
 use crate::failure::Failure;
 use chronik_wire::schemas::{Answer, Error, Request, Schema, Source, code};

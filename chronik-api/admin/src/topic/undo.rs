@@ -1,4 +1,4 @@
-//! Plans the restore of a deleted topic or of deleted records.
+//! Lists soft-deleted topics and records, and plans and applies their restore.
 
 use crate::acl;
 use crate::failure::Failure;

@@ -1,6 +1,7 @@
 //! Deletes and demotes users.
 //!
-//! The controller changes all in one step. Kafka and nodes of 0.5.0 lack that operation: there, only the passwords are deleted.
+//! The controller removes passwords, delegation tokens and entries in `super.users` in one operation.
+//! Kafka and nodes of 0.5.0 lack that operation: there, only the passwords are deleted.
 
 use crate::user::{alter, described};
 use chronik_client::{Client, ClientError};

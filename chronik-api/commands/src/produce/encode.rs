@@ -1,5 +1,5 @@
-//! `chronik produce --schema`: turns JSON into keys and values of a registered schema, with its id. `--key-type` and
-//! `--value-type`: turn text into what the serializers of Java write.
+//! The flags of `chronik produce` for schemas and Java types, such as `--schema` and `--key-type`.
+//! They select the encoders of [`chronik_admin::produce::encode`].
 
 use crate::ClientArgs;
 use crate::schema::address::{AddressArgs, REGISTRY};

@@ -8,9 +8,9 @@
 //!
 //! **The command ends at the first line that cannot be written,** with its number. All lines before it have been written.
 //!
-//! - [`mod@json`]: reads the records that `chronik consume --json` prints. [`encode`]: turns JSON into records with a schema,
-//!   and text into the types of Java. [`letters`]: turns dead letters into their records.
-//! - [`source`]: the input and its pauses. [`stop`]: signals. `one`: single records, for the console.
+//! - [`chronik_admin::produce`]: parses JSON lines, and encodes keys and values.
+//! - [`encode`]: the flags for schemas and Java types. [`letters`]: turns dead letters into their records.
+//! - [`source`]: the input and its pauses. [`stop`]: signals.
 
 mod encode;
 pub mod letters;

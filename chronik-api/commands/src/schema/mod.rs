@@ -1,8 +1,8 @@
 //! `chronik schema`: the subjects and schemas of a registry.
 //!
 //! - [`show`]: `list|get`. [`register`]: `register|check`. [`change`]: `delete|configure`. [`copy`]: `import|export`.
-//! - [`registry`]: where requests go. [`address`], [`http`]: a registry at a URL. [`references`]: follows references.
-//! - `candidate`: checks and registers a schema, also for the console.
+//! - [`registry`]: where requests go. [`address`], [`http`]: a registry at a URL.
+//! - [`chronik_admin::schema`]: checks and registers a schema, and follows references.
 //! - [`contexts`]: the context of a topic, for `produce` and `consume`. [`ids`]: the ids that a mirror leaves to its source.
 
 pub(crate) mod address;

@@ -1,6 +1,4 @@
-//! `chronik user delete` and `chronik user demote`, with their plan for the console.
-//!
-//! The controller changes all in one step. Kafka and nodes of 0.5.0 lack that operation: there, only the passwords are deleted.
+//! `chronik user delete` and `chronik user demote`. [`chronik_admin::user::revocation`] makes the changes.
 
 use crate::announce::DryRun;
 use crate::{ClientArgs, output};

@@ -1,4 +1,5 @@
 //! The directory `removed-records` in the data directory, or in the folder `logs` of a further disk.
+//! It holds truncated records that may have been acknowledged. See [`chronik_core::partition::removed`].
 
 use super::state_files::{StateFileDirectory, replace};
 use chronik_core::partition::removed::{DIRECTORY, RemovedRange};

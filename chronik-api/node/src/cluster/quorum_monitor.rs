@@ -1,6 +1,7 @@
 //! Whether the cluster has a controller, as this node sees it: for `/readyz`, the status, metrics and the log.
 //!
 //! A node without a controller has old metadata. It reports this, and for how long it has lasted.
+//! It also reports why a node cannot join its cluster.
 
 use super::status::numbers;
 use chronik_cluster::quorum::node::QuorumStatus;

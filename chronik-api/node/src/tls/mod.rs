@@ -3,7 +3,8 @@
 //! - [`credentials`]: the certificates of an endpoint. `verifier`: which clients it accepts.
 //! - [`handshakes`]: bounds the handshakes in progress. [`refused`]: explains to operators why one has failed.
 //! - [`distinguished_name`]: the name in a client's certificate.
-//! - [`client`]: connections that this program opens, except for those between nodes. `outgoing`: a broker's warnings for them.
+//!
+//! `chronik_admin::tls` has TLS for the connections that this program opens, except for those between nodes.
 
 pub mod credentials;
 pub mod distinguished_name;

@@ -4,7 +4,7 @@
 //! - [`shard`]: runs one coordinator: appends its records, sends replies when they are committed, and handles its
 //!   timeouts.
 //! - [`loading`]: reads the records from the log. `topic`: creates the internal topic.
-//! - [`lookup`]: finds the coordinator of a group or transactional id in the cluster. [`peers`]: requests to other brokers.
+//! - [`lookup`]: finds the coordinator of a group or transactional id in the cluster.
 
 pub mod leadership;
 pub mod loading;

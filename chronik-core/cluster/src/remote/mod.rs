@@ -3,7 +3,7 @@
 //! - [`objects`]: requests to the store, with deadlines, at a [`pace`]. [`index`]: finds the chunk with an offset or a time.
 //! - [`reads`]: downloads chunks for clients. [`chunks`]: which of them are in memory.
 //! - [`leader`]: what the leader of a partition does. [`upload`] writes what [`log_reader`] reads, and [`sweep`] deletes.
-//! - `cover`: reads objects back before their local copies are deleted. `replace`: uploads lost ones again.
+//! - `redundancy`: reads objects back before their local copies are deleted. `replace`: uploads lost ones again.
 //! - [`commits`]: sends the changes of all partitions to the controller.
 //! - [`state`]: uploads the state of the cluster, and deletes the objects of erased topics. [`earlier`] keeps copies of the state.
 //!   [`schemas`] uploads that of the schema registry.

@@ -1,4 +1,4 @@
-//! Authentication of clients with SASL. [`chronik_kafka::authentication`] serves its requests.
+//! Authentication of clients with SASL. `chronik_kafka::authentication` serves its requests.
 //!
 //! - [`exchange`]: the tokens of each mechanism. [`plain`], [`scram`], [`bearer`], `gssapi`: their messages and
 //!   computations.

@@ -1,5 +1,5 @@
 //! AlterConfigs (33): replaces the whole configuration of a resource. Deprecated in favour of IncrementalAlterConfigs,
-//! but still in use.
+//! but still in use. IncrementalAlterConfigs also uses [`alter`].
 
 pub use chronik_proto_kafka::api::alter_configs::AlterConfigsRequest;
 

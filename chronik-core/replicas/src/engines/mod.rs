@@ -5,8 +5,9 @@
 //! a single broker is always in a built-in engine, so that the topics are known when a plug-in fails.
 //!
 //! - [`logs`]: opens and deletes the logs of replicas.
-//! - `copies`: the serving log and the stale copies of one replica. `spares`: deletes, quarantines and promotes them.
-//! - `remains`: the quarantined logs.
+//! - `copies`: the serving log and the stale copies of one replica. `stale_copies`: deletes, quarantines and promotes
+//!   them.
+//! - `quarantine`: the quarantined logs.
 //! - [`paired_log`], [`pairing`]: a log that passes its changes to a second engine.
 //! - [`role`]: stores which of a replica's logs has its records.
 //! - [`absent`]: replicas whose records may be in an engine that this process lacks.

@@ -1,4 +1,4 @@
-//! Checks a part of a log, in any storage engine.
+//! Reads a range of a log to find damaged records, in any storage engine. [`Stored`] is the log that is read.
 
 use crate::engines::Engines;
 use crate::partitions::damage::{DAMAGED_RANGES_MAX, repairable};

@@ -8,7 +8,8 @@
 //! An engine in memory is small compared with a segment and with what is written in an interval. So its segments cover only a part of
 //! the retention time, and retention runs every second while more than half of the engine is used.
 //!
-//! With a remote tier, only the local limits apply here, and also after each upload. [`chronik_cluster::remote`] applies the others.
+//! With a remote tier, only the local limits apply here, and also after each upload. `chronik_cluster::remote` applies
+//! the others.
 
 mod schedule;
 mod visit;
@@ -242,7 +243,7 @@ pub fn log_removal(partition: &Partition, start: Offset) {
 }
 
 /// On the leader, deletes the local records below the log start, and the uploaded ones that exceed the local limits. Those
-/// wait until [`chronik_cluster::remote`] has read their objects back, which causes another visit.
+/// wait until `chronik_cluster::remote` has read their objects back, which causes another visit.
 async fn trim_uploaded(
     partition: &Arc<Partition>,
     status: &ReplicaStatus,

@@ -4,9 +4,10 @@
 //! - [`partition`]: one replica: its lock, log completions and waiting requests.
 //! - [`table`]: all replicas by log id. Opens them, assigns their roles and deletes them as the metadata specifies.
 //! - `damage`: the replicas with records that cannot be read. `inspecting`: checks a part of a log.
-//! - `cover`: tests whether an in-sync replica has the records of a copy. `spares`: removes the logs that do not serve.
+//! - `redundancy`: tests whether an in-sync replica has the records of a copy.
+//! - `stale_copies`: removes the logs that do not serve.
 //! - `disks`: refills, moves and drains on a node with several disks, and their state for operators.
-//! - `gathering`: one write for the batches of several requests.
+//! - `coalescing`: one write for the batches of several requests.
 //! - `lists`: the replicas that need attention.
 //! - [`recovery`]: recovers a log.
 //! - `removed`: saves truncated records if they may have been acknowledged.

@@ -143,7 +143,7 @@ pub struct Partition {
     truncations: AtomicU64,
     undo_state: Mutex<UndoState>,
     outcomes: Mutex<Arc<Outcomes>>,
-    /// `marks` hides records. Readable without a lock.
+    /// `undo_state` hides records. Readable without a lock.
     hides: AtomicBool,
     tier: Mutex<Option<Pointer>>,
     is_tiered: AtomicBool,

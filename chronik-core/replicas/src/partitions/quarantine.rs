@@ -1,5 +1,5 @@
 //! Checks the quarantined logs of a node for redundancy, one at a time, and deletes those that are redundant or whose
-//! topic was erased. [`chronik_core::copies::remains`] makes the decisions.
+//! topic was erased. [`chronik_core::copies::quarantine`] makes the decisions.
 
 use super::PartitionTable;
 use super::redundancy::Question;

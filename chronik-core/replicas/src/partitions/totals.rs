@@ -56,7 +56,7 @@ pub struct Totals {
     pub has_lost_controller: AtomicBool,
     /// For the checkpoint logs. Set by the table of the replicas.
     pub(super) engines: OnceLock<Weak<Engines>>,
-    /// Set by [`chronik_cluster::remote`].
+    /// Set by `chronik_cluster::remote`.
     pub uploads: OnceLock<Weak<dyn super::Uploaded>>,
 }
 

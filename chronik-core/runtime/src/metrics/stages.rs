@@ -1,7 +1,7 @@
 //! Histograms of the stages of acknowledged produce requests, by stage, storage engine and acks.
 //!
 //! **The stages of a path are consecutive**, so their durations may be added. Different paths overlap.
-//! [`chronik_replicas::partitions::ack_latency`] measures the stages.
+//! `chronik_replicas::partitions::ack_latency` measures the stages.
 
 use crate::lock;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
 //! Elects a leader for a partition without an in-sync replica.
+//! [`super::partition_state`] elects among in-sync replicas.
 //!
 //! | Running replicas | Candidates | Unclean |
 //! |---|---|---|

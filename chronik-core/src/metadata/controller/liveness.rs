@@ -142,7 +142,8 @@ pub struct Liveness {
 
 impl Liveness {
     /// Starts tracking when a node becomes the controller. `silent` is the previous controller if it did not respond in
-    /// time, with the time since its last message. `obstacles` are the last ones that the previous controller has sent.
+    /// time, with the time since its last message.
+    /// `demotion_reasons` are the last ones that the previous controller has sent.
     /// They hold until the brokers report others, so that leaders do not move back and forth.
     pub fn new(
         now: Monotonic,

@@ -1,4 +1,4 @@
-//! `chronik mirror switch --cancel`.
+//! `chronik mirror switch --cancel`: ends a switch that has begun, and unlocks the topics at the source.
 
 use super::SwitchArgs;
 use crate::mirror::plan::Plan;

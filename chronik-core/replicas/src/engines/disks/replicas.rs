@@ -12,7 +12,7 @@
 //! | | 3. The replica is in sync, and the former log is deleted or quarantined | The new log, and perhaps the former one |
 //! | a move | 1. The serving log gets the copy role `serves` | That log |
 //! | | 2. The list names both disks | That log, even if the other disk is missing |
-//! | | 3. The copy is made, and [`chronik_core::copies::mark`] hands over | The copy roles decide. `hands-over` needs both disks |
+//! | | 3. The copy and the handover (`copies::role`) | The copy roles decide. `hands-over` needs both disks |
 //! | | 4. The first log is deleted, or its disk is offline | The new log, with the copy role `serves` |
 //! | | 5. The list names only the new disk | The same |
 //!

@@ -1,4 +1,5 @@
-//! The logs that no retry can open. They wait for an intact leader ([`chronik_cluster::repair::unopened`]), or for an operator.
+//! The logs that no retry can open. They wait for an intact leader (`chronik_cluster::repair::unopened`), or for an
+//! operator.
 
 use super::{Assignment, OpenError, PartitionTable};
 use crate::engines::LogError;

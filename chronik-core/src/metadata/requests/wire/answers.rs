@@ -1,4 +1,4 @@
-//! The encoding of answers.
+//! The controller's answers to the requests of other nodes, in Protocol Buffers.
 
 use super::{DemotionReasonField, demotion_reason_fields, demotion_reasons_from, named_log, ordered};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, ProducerId};

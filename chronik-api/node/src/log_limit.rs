@@ -191,8 +191,8 @@ mod tests {
             limit.report();
             let of = |left_out: u32| {
                 format!(
-                    " WARN crate::log_limit: more lines like this were left out: the disk is full partition=3 \
-                     left_out={left_out} from=\"chronik_api::log_limit::tests\""
+                    " WARN chronik_node::log_limit: more lines like this were left out: the disk is full partition=3 \
+                     left_out={left_out} from=\"chronik_node::log_limit::tests\""
                 )
             };
             assert_eq!(output.take(), [of(1_000 - SAME_MAX)]);
@@ -202,7 +202,7 @@ mod tests {
             assert_eq!(output.take(), [of(7)]);
             limit.report();
             full(3);
-            assert_eq!(output.take(), [" WARN crate::log_limit::tests: the disk is full partition=3"]);
+            assert_eq!(output.take(), [" WARN chronik_node::log_limit::tests: the disk is full partition=3"]);
         });
     }
 
@@ -214,7 +214,7 @@ mod tests {
             assert_eq!(output.take().len(), CALLSITE_LINES_MAX as usize);
             (CALLSITE_LINES_MAX..500).for_each(offline);
             tracing::error!("something else");
-            assert_eq!(output.take(), ["ERROR crate::log_limit::tests: something else"]);
+            assert_eq!(output.take(), ["ERROR chronik_node::log_limit::tests: something else"]);
             limit.report();
             let report = output.take();
             assert!(report.len() == 1 && report[0].contains("partition=100 left_out=400"), "{report:?}");

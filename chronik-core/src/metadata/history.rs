@@ -86,7 +86,7 @@ pub struct HistoryRecord {
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-struct StoredMetadataPosition {
+struct StoredMark {
     #[prost(string, tag = "1")]
     cluster_id: String,
     #[prost(message, required, tag = "2")]
@@ -137,12 +137,12 @@ impl Lineage {
 impl MetadataPosition {
     pub fn to_bytes(&self) -> Vec<u8> {
         let (cluster_id, history) = (self.cluster_id.clone(), self.history.stored());
-        StoredMetadataPosition { cluster_id, history, position: self.position.0 }.encode_to_vec()
+        StoredMark { cluster_id, history, position: self.position.0 }.encode_to_vec()
     }
 
     /// `None` if the bytes are not a metadata position. Fields that later releases add are skipped.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let StoredMetadataPosition { cluster_id, history, position } = StoredMetadataPosition::decode(bytes).ok()?;
+        let StoredMark { cluster_id, history, position } = StoredMark::decode(bytes).ok()?;
         Some(Self { cluster_id, history: History::of(&history)?, position: Offset(position) })
     }
 }

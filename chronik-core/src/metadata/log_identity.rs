@@ -32,9 +32,9 @@ pub struct LogIdentity {
 }
 
 #[derive(Clone, PartialEq, Eq, Message)]
-struct StoredLogIdentity {
+struct StoredLogMark {
     #[prost(bytes = "vec", tag = "1")]
-    metadata_position: Vec<u8>,
+    mark: Vec<u8>,
     #[prost(int32, tag = "2")]
     node: i32,
     #[prost(bytes = "vec", tag = "3")]
@@ -77,23 +77,15 @@ pub enum Stray {
 
 impl LogIdentity {
     pub fn to_bytes(&self) -> Vec<u8> {
-        let (metadata_position, incarnation) = (self.metadata_position.to_bytes(), self.incarnation.to_vec());
-        StoredLogIdentity {
-            metadata_position,
-            node: self.node.0,
-            incarnation,
-            added_in: self.added_in,
-            was_newer: self.was_newer,
-        }
-        .encode_to_vec()
+        let (mark, incarnation) = (self.metadata_position.to_bytes(), self.incarnation.to_vec());
+        StoredLogMark { mark, node: self.node.0, incarnation, added_in: self.added_in, was_newer: self.was_newer }
+            .encode_to_vec()
     }
 
     /// `None` if the bytes are not a log identity. Fields that later releases add are skipped.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let StoredLogIdentity { metadata_position, node, incarnation, added_in, was_newer } =
-            StoredLogIdentity::decode(bytes).ok()?;
-        let (metadata_position, incarnation) =
-            (MetadataPosition::from_bytes(&metadata_position)?, incarnation.try_into().ok()?);
+        let StoredLogMark { mark, node, incarnation, added_in, was_newer } = StoredLogMark::decode(bytes).ok()?;
+        let (metadata_position, incarnation) = (MetadataPosition::from_bytes(&mark)?, incarnation.try_into().ok()?);
         Some(Self { metadata_position, node: NodeId(node), incarnation, added_in, was_newer })
     }
 

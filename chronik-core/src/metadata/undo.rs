@@ -113,7 +113,7 @@ pub struct UndoRecord {
     #[prost(message, optional, tag = "3")]
     pub lowered: Option<LoweredRecord>,
     #[prost(message, repeated, tag = "4")]
-    pub state: Vec<UndoStateRecord>,
+    pub marks: Vec<MarksRecord>,
     /// Waits for [`RELEASE_0_6`], and so does a record that changes a deleted topic.
     #[prost(message, optional, tag = "5")]
     pub outcomes: Option<OutcomesRecord>,
@@ -136,7 +136,7 @@ pub struct LoweredRecord {
 
 /// See [`UndoState`].
 #[derive(Clone, PartialEq, Eq, Message)]
-pub struct UndoStateRecord {
+pub struct MarksRecord {
     #[prost(int32, tag = "1")]
     pub partition: i32,
     #[prost(int64, optional, tag = "2")]
@@ -164,7 +164,7 @@ impl Undo {
             compacts: policy.compact,
         });
         let state = self.state.iter().filter(|(_, state)| **state != UndoState::default());
-        let state = state.map(|(partition, state)| UndoStateRecord {
+        let state = state.map(|(partition, state)| MarksRecord {
             partition: *partition,
             hidden_below: state.hidden.map(|hidden| hidden.below.0),
             hidden_epoch: state.hidden.map_or(0, |hidden| hidden.epoch.0),
@@ -172,7 +172,7 @@ impl Undo {
             formerly_restored_epoch: state.formerly_restored.map(|epoch| epoch.0),
         });
         let (deleted_ms, outcomes) = (self.deleted.map(|at| at.0), self.outcomes.to_record());
-        Record::Undo(UndoRecord { topic_id: topic.0.to_vec(), deleted_ms, lowered, state: state.collect(), outcomes })
+        Record::Undo(UndoRecord { topic_id: topic.0.to_vec(), deleted_ms, lowered, marks: state.collect(), outcomes })
     }
 
     fn of_record(record: &UndoRecord) -> Self {
@@ -183,7 +183,7 @@ impl Undo {
                 policy: CleanupPolicy { delete: lowered.deletes, compact: lowered.compacts },
             },
         });
-        let state = record.state.iter().map(|state| {
+        let state = record.marks.iter().map(|state| {
             let epoch = LeaderEpoch(state.hidden_epoch);
             let hidden = state.hidden_below.map(|below| Hidden { epoch, below: Offset(below) });
             let [restored, formerly_restored] =

@@ -133,7 +133,7 @@ mod tests {
             limit.report();
         });
         let text = all().join("\n");
-        assert!(text.contains(" WARN crate::bundle::recent_lines::tests: an own line partition=3"), "{text}");
-        assert!(text.contains("chronik_api::log_limit: (only") && !text.contains("planted"), "{text}");
+        assert!(text.contains(" WARN chronik_web::bundle::recent_lines::tests: an own line partition=3"), "{text}");
+        assert!(text.contains("chronik_node::log_limit: (only") && !text.contains("planted"), "{text}");
     }
 }

@@ -48,7 +48,7 @@ enum Ask {
     #[prost(message, tag = "10")]
     RemoteBatch(RemoteBatchAsk),
     #[prost(message, tag = "11")]
-    OfferStaleCopies(LeadersAsk),
+    OfferSpares(LeadersAsk),
     #[prost(message, tag = "14")]
     ShortenedLogs(ShortenedLogsAsk),
     #[prost(message, tag = "15")]
@@ -195,23 +195,23 @@ struct HeartbeatAsk {
     wants_shutdown: bool,
     /// This and the next field are only for nodes whose revision of the protocol includes them.
     #[prost(message, repeated, tag = "5")]
-    demotion_reasons: Vec<DemotionReasonField>,
+    obstacles: Vec<ObstacleField>,
     #[prost(sint32, repeated, tag = "6")]
     unreachable: Vec<i32>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct DemotionReasonField {
-    #[prost(enumeration = "DemotionReasonCode", tag = "1")]
+struct ObstacleField {
+    #[prost(enumeration = "ObstacleCode", tag = "1")]
     code: i32,
     #[prost(string, tag = "2")]
     description: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
-enum DemotionReasonCode {
+enum ObstacleCode {
     None = 0,
-    NoSpace = 1,
+    NoRoom = 1,
     Certificate = 2,
     Clock = 3,
     SlowStorage = 4,
@@ -308,38 +308,38 @@ pub(super) fn decode<M: Message + Default>(bytes: Bytes) -> Result<M, NotAReques
     }
 }
 
-fn demotion_reason_fields(demotion_reasons: &BrokerDemotionReasons) -> Vec<DemotionReasonField> {
+fn demotion_reason_fields(demotion_reasons: &BrokerDemotionReasons) -> Vec<ObstacleField> {
     let field = |(reason, description): (&DemotionReason, &String)| {
         let code = match reason {
-            DemotionReason::NoSpace => DemotionReasonCode::NoSpace,
-            DemotionReason::Certificate => DemotionReasonCode::Certificate,
-            DemotionReason::Clock => DemotionReasonCode::Clock,
-            DemotionReason::SlowStorage => DemotionReasonCode::SlowStorage,
-            DemotionReason::LargePackets => DemotionReasonCode::LargePackets,
-            DemotionReason::ClientPort => DemotionReasonCode::ClientPort,
-            DemotionReason::ReadErrors => DemotionReasonCode::ReadErrors,
-            DemotionReason::NoDisk => DemotionReasonCode::NoDisk,
-            DemotionReason::Kerberos => DemotionReasonCode::Kerberos,
+            DemotionReason::NoSpace => ObstacleCode::NoRoom,
+            DemotionReason::Certificate => ObstacleCode::Certificate,
+            DemotionReason::Clock => ObstacleCode::Clock,
+            DemotionReason::SlowStorage => ObstacleCode::SlowStorage,
+            DemotionReason::LargePackets => ObstacleCode::LargePackets,
+            DemotionReason::ClientPort => ObstacleCode::ClientPort,
+            DemotionReason::ReadErrors => ObstacleCode::ReadErrors,
+            DemotionReason::NoDisk => ObstacleCode::NoDisk,
+            DemotionReason::Kerberos => ObstacleCode::Kerberos,
         };
-        DemotionReasonField { code: code.into(), description: description.clone() }
+        ObstacleField { code: code.into(), description: description.clone() }
     };
     demotion_reasons.iter().map(field).collect()
 }
 
-fn demotion_reasons_from(fields: Vec<DemotionReasonField>) -> Result<BrokerDemotionReasons, NotARequest> {
+fn demotion_reasons_from(fields: Vec<ObstacleField>) -> Result<BrokerDemotionReasons, NotARequest> {
     let mut demotion_reasons = BrokerDemotionReasons::new();
     for field in fields {
         let reason = match field.code() {
-            DemotionReasonCode::NoSpace => DemotionReason::NoSpace,
-            DemotionReasonCode::Certificate => DemotionReason::Certificate,
-            DemotionReasonCode::Clock => DemotionReason::Clock,
-            DemotionReasonCode::SlowStorage => DemotionReason::SlowStorage,
-            DemotionReasonCode::LargePackets => DemotionReason::LargePackets,
-            DemotionReasonCode::ClientPort => DemotionReason::ClientPort,
-            DemotionReasonCode::ReadErrors => DemotionReason::ReadErrors,
-            DemotionReasonCode::NoDisk => DemotionReason::NoDisk,
-            DemotionReasonCode::Kerberos => DemotionReason::Kerberos,
-            DemotionReasonCode::None => return Err(NotARequest::BadField("a demotion reason")),
+            ObstacleCode::NoRoom => DemotionReason::NoSpace,
+            ObstacleCode::Certificate => DemotionReason::Certificate,
+            ObstacleCode::Clock => DemotionReason::Clock,
+            ObstacleCode::SlowStorage => DemotionReason::SlowStorage,
+            ObstacleCode::LargePackets => DemotionReason::LargePackets,
+            ObstacleCode::ClientPort => DemotionReason::ClientPort,
+            ObstacleCode::ReadErrors => DemotionReason::ReadErrors,
+            ObstacleCode::NoDisk => DemotionReason::NoDisk,
+            ObstacleCode::Kerberos => DemotionReason::Kerberos,
+            ObstacleCode::None => return Err(NotARequest::BadField("a demotion reason")),
         };
         if demotion_reasons.last_key_value().is_some_and(|(last, _)| *last >= reason) {
             return Err(NotARequest::BadField("the order of demotion reasons"));
@@ -382,7 +382,7 @@ impl From<&Request> for RequestEnvelope {
                 applied: heartbeat.applied.0,
                 offline: heartbeat.offline.iter().map(log_record).collect(),
                 wants_shutdown: heartbeat.wants_shutdown,
-                demotion_reasons: demotion_reason_fields(&heartbeat.demotion_reasons),
+                obstacles: demotion_reason_fields(&heartbeat.demotion_reasons),
                 unreachable: heartbeat.unreachable.iter().map(|node| node.0).collect(),
             }),
             Request::AlterPartitions(asked) => Ask::AlterPartitions(AlterPartitionsAsk {
@@ -392,7 +392,7 @@ impl From<&Request> for RequestEnvelope {
             }),
             Request::LeadersLack(lacking) => Ask::LeadersLack(LeadersAsk::of(lacking)),
             Request::GiveUpLogs(logs) => Ask::GiveUpLogs(LeadersAsk::of(logs)),
-            Request::OfferStaleCopies(logs) => Ask::OfferStaleCopies(LeadersAsk::of(logs)),
+            Request::OfferStaleCopies(logs) => Ask::OfferSpares(LeadersAsk::of(logs)),
             Request::LogEnds { broker_epoch, ends } => {
                 let one = |it: &ReportedEnd| LogEndAsk {
                     log: Some(log_record(&it.log)),
@@ -433,7 +433,7 @@ impl TryFrom<RequestEnvelope> for Request {
                 applied: Offset(asked.applied),
                 offline: asked.offline.iter().map(log_id).collect::<Result<_, _>>()?,
                 wants_shutdown: asked.wants_shutdown,
-                demotion_reasons: demotion_reasons_from(asked.demotion_reasons)?,
+                demotion_reasons: demotion_reasons_from(asked.obstacles)?,
                 unreachable: ordered(asked.unreachable.into_iter().map(NodeId), "the unreachable nodes")?,
             }),
             Ask::AlterPartitions(asked) => Request::AlterPartitions(AlterPartitions {
@@ -447,7 +447,7 @@ impl TryFrom<RequestEnvelope> for Request {
             },
             Ask::LeadersLack(asked) => Request::LeadersLack(asked.epochs()?),
             Ask::GiveUpLogs(asked) => Request::GiveUpLogs(asked.epochs()?),
-            Ask::OfferStaleCopies(asked) => Request::OfferStaleCopies(asked.epochs()?),
+            Ask::OfferSpares(asked) => Request::OfferStaleCopies(asked.epochs()?),
             Ask::LogEnds(asked) => {
                 let one = |it: &LogEndAsk| {
                     let end = LogEnd { last_epoch: it.last_epoch.map(LeaderEpoch), offset: Offset(it.end_offset) };

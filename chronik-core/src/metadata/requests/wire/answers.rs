@@ -1,6 +1,6 @@
 //! The controller's answers to the requests of other nodes, in Protocol Buffers.
 
-use super::{DemotionReasonField, demotion_reason_fields, demotion_reasons_from, named_log, ordered};
+use super::{ObstacleField, demotion_reason_fields, demotion_reasons_from, named_log, ordered};
 use crate::ids::{LeaderEpoch, LogId, NodeId, Offset, ProducerId};
 use crate::metadata::controller::{AlterPartitionError, AlteredPartition, HeartbeatAnswer, ProducerIdBlock};
 use crate::metadata::demotion_reasons::{BrokerDemotionReasons, DemotionReasons};
@@ -92,7 +92,7 @@ struct BrokerSaid {
     #[prost(sint32, tag = "1")]
     node: i32,
     #[prost(message, repeated, tag = "2")]
-    demotion_reasons: Vec<DemotionReasonField>,
+    obstacles: Vec<ObstacleField>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -167,7 +167,7 @@ impl From<&Answer> for AnswerEnvelope {
             Answer::Heartbeat(HeartbeatAnswer { fenced, may_stop, demotion_reasons }) => {
                 let broker = |(node, demotion_reasons): (&NodeId, &BrokerDemotionReasons)| BrokerSaid {
                     node: node.0,
-                    demotion_reasons: demotion_reason_fields(demotion_reasons),
+                    obstacles: demotion_reason_fields(demotion_reasons),
                 };
                 let link = |(one, other): &(NodeId, NodeId)| LinkSaid { one: one.0, other: other.0 };
                 Said::Heartbeat(HeartbeatSaid {
@@ -204,7 +204,7 @@ impl TryFrom<AnswerEnvelope> for Answer {
                     if brokers.last_key_value().is_some_and(|(last, _)| *last >= NodeId(broker.node)) {
                         return Err(NotARequest::BadField("the order of brokers"));
                     }
-                    brokers.insert(NodeId(broker.node), demotion_reasons_from(broker.demotion_reasons)?);
+                    brokers.insert(NodeId(broker.node), demotion_reasons_from(broker.obstacles)?);
                 }
                 let links = cut_links.into_iter().map(|link| (NodeId(link.one), NodeId(link.other)));
                 let cut_links = ordered(links, "the order of links")?;

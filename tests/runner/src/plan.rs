@@ -352,7 +352,7 @@ pub const PARTS: &[Part] = &[
     part("properties", Full, Again(&["chronik-proto-kafka", "chronik-core metadata::controller_tests::random::"])),
     part("simulator", Quick, Rest(&["chronik-sim"])),
     Part { together: true, ..part("c-plugins", Quick, Rest(&["chronik-plugin-host", "chronik-plugin-plain-c"])) },
-    part("transports", Quick, Rest(&["chronik-http", "chronik-link-grpc", "chronik-link-quic", "chronik-link-tcp"])),
+    part("transports", Quick, Rest(&["chronik-link-grpc", "chronik-link-quic", "chronik-link-tcp"])),
     part("broker", Quick, Rest(&["chronik"])),
     part("libraries", Quick, Rest(&["*"])),
 

@@ -9,8 +9,9 @@ use syn::{Attribute, Expr, ExprLit, GenericArgument, Item, ItemEnum, Lit, Meta, 
 
 const WORKSPACE: &str = "../..";
 
-/// The Protobuf package of the types in each directory.
-const PACKAGES: [(&str, &str); 5] = [
+/// The Protobuf package of the types in each directory or file. The first match counts.
+const PACKAGES: [(&str, &str); 6] = [
+    ("chronik-core/src/partition/outcomes.rs", "chronik.metadata"),
     ("chronik-core/src/metadata", "chronik.metadata"),
     ("chronik-core/src/partition", "chronik.partition"),
     ("chronik-core/src/schemas", "chronik.schemas"),

@@ -5,10 +5,11 @@
 
 use crate::check::violation;
 use crate::clients::connection::Client;
+use crate::scenario::Protocols;
 use crate::simulation::Simulation;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
-use chronik_core::metadata::features::{FEATURES, Feature, RELEASE, RELEASE_0_5};
+use chronik_core::metadata::features::{FEATURES, Feature, GROUP_VERSION, RELEASE, RELEASE_0_5};
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,7 +28,12 @@ impl Simulation {
         loop {
             self.wait_up_to(Duration::from_secs(2)).await;
             let Some(image) = self.image() else { continue };
-            if !has_asked && FEATURES.iter().any(|feature| image.feature_level(feature.name) > feature.floor) {
+            // With the new protocol of groups, the operator of `administration` raises `group.version`.
+            let is_asked = |name| has_asked || (name == GROUP_VERSION && self.scenario.protocols != Protocols::Classic);
+            if FEATURES
+                .iter()
+                .any(|feature| image.feature_level(feature.name) > feature.floor && !is_asked(feature.name))
+            {
                 let raised = violation("only an operator finalizes features", format!("{:?}", image.features()));
                 self.rules.borrow_mut().report(&self.sim, raised);
             }

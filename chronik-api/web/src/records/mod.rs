@@ -3,7 +3,7 @@
 //! **It has no rights of its own.** Each route sends Kafka requests as its caller, so ACLs, quotas, validation and the audit
 //! log apply as for any client. Any node answers any request.
 //!
-//! [`write`] has the routes that store records, and [`read`] the others. `topic` finds the leaders of a topic.
+//! [`mod@write`] has the routes that store records, and [`read`] the others. `topic` finds the leaders of a topic.
 //! `refusal` has the errors, `pieces` sends large answers, and `json` takes JSON apart.
 
 mod json;

@@ -3,7 +3,7 @@
 //! - [`exchange`]: the tokens of each mechanism. [`plain`], [`scram`], [`bearer`], `gssapi`: their messages and
 //!   computations.
 //! - [`derived`]: what depends on the cluster's secret, such as the answers for unknown users.
-//! - [`failures`], [`login_throttle`], [`unauthenticated_connections`]: limits for clients that have not authenticated. [`user_connections`]: for those that
+//! - [`failures`], [`login_throttle`], [`unauthenticated`]: limits for clients that have not authenticated. [`user_connections`]: for those that
 //!   have.
 //!
 //! Users and delegation tokens are part of the metadata ([`chronik_core::metadata::credentials`]).

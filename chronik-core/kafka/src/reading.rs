@@ -4,7 +4,6 @@ use crate::broker::Broker;
 use crate::handler::Call;
 use crate::resolve;
 use bytes::Bytes;
-use chronik_cluster::remote::reads::ReaderId;
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::mirrored::MirroredLog;
@@ -35,9 +34,26 @@ pub(super) async fn read_for(
     partition: &Arc<Partition>,
     range: ReadRange,
     read_committed: bool,
-) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode> {
-    let reader = || call.context.connection.cold_reader.get_or_init(|| call.broker.remote.reads.reader()).id;
-    read_as(&call.broker, reader, partition, range, read_committed).await
+) -> ReadResult {
+    let broker = &call.broker;
+    loop {
+        match partition.source(range.from) {
+            Source::NotYet => return Ok(None),
+            // All clients retry this error, and keep their offsets.
+            Source::Remote(head) => {
+                let reader = call.context.connection.cold_reader.get_or_init(|| broker.remote.reads.reader());
+                let read = broker.remote.reads.try_read_for(reader.id, partition, &head, range);
+                let read = read.or(Err(ErrorCode::KAFKA_STORAGE_ERROR))?;
+                return Ok(read.map(|(chunk, aborted)| (chunk, if read_committed { aborted } else { Vec::new() })));
+            }
+            Source::Local => {
+                let read = partition.read(range).await;
+                if let Some(result) = local_result(broker, partition, range, read_committed, read) {
+                    return result;
+                }
+            }
+        }
+    }
 }
 
 /// Like [`read_for`]. A local read that need not wait gets no future: building one costs a twentieth of a small read.
@@ -72,32 +88,6 @@ pub(super) fn begin_for<'a>(
     match later.as_mut().now_or_never() {
         Some(result) => Begun::Now(result),
         None => Begun::Later(later),
-    }
-}
-
-async fn read_as(
-    broker: &Broker,
-    reader: impl FnOnce() -> ReaderId,
-    partition: &Arc<Partition>,
-    range: ReadRange,
-    read_committed: bool,
-) -> Result<Option<(Chunk, Vec<AbortedTransaction>)>, ErrorCode> {
-    loop {
-        match partition.source(range.from) {
-            Source::NotYet => return Ok(None),
-            // All clients retry this error, and keep their offsets.
-            Source::Remote(head) => {
-                let read = broker.remote.reads.try_read_for(reader(), partition, &head, range);
-                let read = read.or(Err(ErrorCode::KAFKA_STORAGE_ERROR))?;
-                return Ok(read.map(|(chunk, aborted)| (chunk, if read_committed { aborted } else { Vec::new() })));
-            }
-            Source::Local => {
-                let read = partition.read(range).await;
-                if let Some(result) = local_result(broker, partition, range, read_committed, read) {
-                    return result;
-                }
-            }
-        }
     }
 }
 

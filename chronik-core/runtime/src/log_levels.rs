@@ -180,7 +180,7 @@ mod tests {
         let apply = {
             let applied = applied.clone();
             move |filter: EnvFilter| {
-                *applied.lock().expect("nobody panics") = filter.to_string();
+                *applied.lock().expect("the lock is not poisoned") = filter.to_string();
                 Ok(())
             }
         };
@@ -201,7 +201,7 @@ mod tests {
         assert_eq!(of(&levels, "chronik_api::kafka"), LevelFilter::WARN);
         assert_eq!(of(&levels, "chronik_api::groups"), LevelFilter::DEBUG);
         assert_eq!(of(&levels, "chronik_link"), LevelFilter::ERROR);
-        let filter = applied.lock().expect("nobody panics").clone();
+        let filter = applied.lock().expect("the lock is not poisoned").clone();
         assert!(
             filter.contains("chronik_api=warn")
                 && filter.contains("chronik_kafka=warn")
@@ -238,8 +238,8 @@ mod tests {
         levels.set(&[("chronik_link", Some(LevelFilter::TRACE))]).expect("it is valid");
         levels.configure("warn").expect("it is valid");
         assert_eq!((of(&levels, ROOT), of(&levels, "chronik_link")), (LevelFilter::WARN, LevelFilter::TRACE));
-        let before = applied.lock().expect("nobody panics").clone();
+        let before = applied.lock().expect("the lock is not poisoned").clone();
         assert!(levels.configure("chronik_api=loud").is_err());
-        assert_eq!((of(&levels, ROOT), applied.lock().expect("nobody panics").clone()), (LevelFilter::WARN, before));
+        assert_eq!((of(&levels, ROOT), applied.lock().expect("the lock is not poisoned").clone()), (LevelFilter::WARN, before));
     }
 }

@@ -4,7 +4,7 @@ use crate::broker::{binary, free_port};
 use crate::disk::Disk;
 use crate::relay::{Network, Ports};
 use chronik_kit::broker::{Process, is_ready, read_log};
-use chronik_kit::http::Request;
+use chronik_kit::http::{Request, Response};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -457,7 +457,18 @@ impl Cluster {
 
     /// A response of a node's admin port, head and body. `None` if the port does not respond.
     pub fn http(&self, id: usize, path: &str) -> Option<String> {
-        Some(Request::get(path).timeout(Duration::from_secs(5)).send(self.admin(id)).ok()?.to_string())
+        Some(self.get(id, path)?.to_string())
+    }
+
+    /// Sends the key of the page if the route needs it.
+    fn get(&self, id: usize, path: &str) -> Option<Response> {
+        let ask =
+            |headers: &str| Request::get(path).headers(headers).timeout(Duration::from_secs(5)).send(self.admin(id));
+        let answer = ask("").ok()?;
+        match std::fs::read_to_string(self.data(id).join("page.key")) {
+            Ok(key) if answer.status == 401 => ask(&format!("Authorization: Bearer {}", key.trim())).ok(),
+            _ => Some(answer),
+        }
     }
 
     pub fn is_ready(&self, id: usize) -> bool {
@@ -466,16 +477,7 @@ impl Cluster {
 
     /// A node's view of the cluster, as JSON.
     pub fn status(&self, id: usize) -> Option<Value> {
-        let ask = |headers: &str| {
-            Request::get("/cluster").headers(headers).timeout(Duration::from_secs(5)).send(self.admin(id)).ok()
-        };
-        let mut answer = ask("")?;
-        if answer.status == 401 {
-            // With authorization, the route needs the key of the page.
-            let key = std::fs::read_to_string(self.data(id).join("page.key")).ok()?;
-            answer = ask(&format!("Authorization: Bearer {}", key.trim()))?;
-        }
-        serde_json::from_str(&answer.body).ok()
+        serde_json::from_str(&self.get(id, "/cluster")?.body).ok()
     }
 
     /// The transports of a plane's links, in the order of their nodes, as one node sees them.

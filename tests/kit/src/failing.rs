@@ -54,7 +54,7 @@ pub struct Failures {
 impl Failures {
     /// Counts a write, and returns its failure if none was left.
     pub fn has_ended<T>(&self) -> Option<Started<Result<T, WalError>>> {
-        let mut left = self.writes_left.lock().expect("nobody panics");
+        let mut left = self.writes_left.lock().expect("the lock is not poisoned");
         let has_ended = *left == Some(0);
         *left = left.map(|left| left.saturating_sub(1));
         has_ended.then(|| Started::Now(Err(WalError::Failed(Cause::new("the process has ended")))))
@@ -90,7 +90,7 @@ impl Wal for Failing {
         if self.failures.syncs.load(Ordering::Relaxed) {
             return Started::Now(Err(WalError::Failed(Cause::new("the disk is on fire"))));
         }
-        if let Some(held) = &mut *self.failures.held_syncs.lock().expect("nobody panics") {
+        if let Some(held) = &mut *self.failures.held_syncs.lock().expect("the lock is not poisoned") {
             held.push(done);
             return Started::Later;
         }
@@ -102,7 +102,7 @@ impl Wal for Failing {
             .failures
             .damaged
             .lock()
-            .expect("nobody panics")
+            .expect("the lock is not poisoned")
             .as_ref()
             .is_some_and(|it| it.start < upto && range.from < it.end)
         {
@@ -218,7 +218,7 @@ impl Replacement for FailingReplacement {
     }
     fn commit(self: Box<Self>) -> Result<(), WalError> {
         // It stays locked, so that the last write has ended when a test sees that none is left.
-        let mut left = self.failures.writes_left.lock().expect("nobody panics");
+        let mut left = self.failures.writes_left.lock().expect("the lock is not poisoned");
         if *left == Some(0) {
             return Err(WalError::Failed(Cause::new("the process has ended")));
         }
@@ -297,7 +297,7 @@ impl WalEngine for FailingEngine {
         }
     }
     fn free_inodes(&self) -> Option<u64> {
-        self.failures.free_inodes.lock().expect("nobody panics").or_else(|| self.inner.free_inodes())
+        self.failures.free_inodes.lock().expect("the lock is not poisoned").or_else(|| self.inner.free_inodes())
     }
     fn abandon(&self) {
         self.inner.abandon();

@@ -184,6 +184,7 @@ impl Simulation {
     async fn enable_groups(self: Rc<Self>) {
         let pause = self.sim.roll(|rng| rng.span(Duration::ZERO, Duration::from_secs(10)));
         self.sim.sleep(SIMULATION, pause).await;
+        self.enables_groups.set(true);
         self.set_group_version(1).await;
     }
 

@@ -72,6 +72,8 @@ pub struct Simulation {
     clients: Cell<u64>,
     connections: Cell<u64>,
     pub(crate) is_ending: Cell<bool>,
+    /// Whether the operator has asked for the new protocol of groups.
+    pub(crate) enables_groups: Cell<bool>,
     faults: RefCell<BTreeMap<&'static str, u64>>,
     pub(crate) producing: Cell<u64>,
     pub ledger: RefCell<Ledger>,
@@ -149,6 +151,7 @@ impl Simulation {
             clients: Cell::new(0),
             connections: Cell::new(0),
             is_ending: Cell::new(false),
+            enables_groups: Cell::new(false),
             faults: RefCell::default(),
             producing: Cell::new(0),
             ledger: RefCell::default(),

@@ -177,8 +177,7 @@ impl Backup {
 }
 
 fn ask<O: Operation>(client: &mut Client, request: &O, wanted: &Wanted) -> Result<O::Report, BackupError> {
-    let doing = format!("restoring topic {}", wanted.name);
-    Ok(client.retry_at(O::ROUTE, |client, to| client.operate_at(to, request, &doing))?)
+    Ok(client.operate(request, &format!("restoring topic {}", wanted.name))?)
 }
 
 /// Describes what is restored. Only a command with the same checksum continues, so no log is put together from two copies. A later

@@ -10,7 +10,7 @@ use chronik_admin::text::counted;
 use chronik_client::{Client, To};
 use chronik_core::metadata::guards::MIN_REPLICAS;
 use chronik_wire::operations::reports::Reduced;
-use chronik_wire::operations::{Operation, ReduceReplicas};
+use chronik_wire::operations::ReduceReplicas;
 use chronik_wire::printable;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
@@ -54,8 +54,7 @@ impl Reduction {
     fn ask(&self, client: &mut Client, topic: &str, dry_run: bool) -> Result<Reduced, Failure> {
         let request =
             ReduceReplicas { topic: topic.into(), replicas: self.replicas, is_for_all: self.is_for_all, dry_run };
-        let doing = format!("removing replicas of {topic}");
-        Ok(client.retry_at(ReduceReplicas::ROUTE, |client, to| client.operate_at(to, &request, &doing))?)
+        Ok(client.operate(&request, &format!("removing replicas of {topic}"))?)
     }
 
     /// The leaders stay, so their records are verified first.

@@ -1,4 +1,4 @@
-//! The calls of Linux.
+//! Sends responses with system calls that only Linux has.
 
 mod pipe;
 

@@ -113,10 +113,11 @@ fn a_job_waits_for_its_build_and_does_not_run_if_that_fails() {
 
 #[test]
 fn processor_time_includes_children_and_excludes_waiting() {
-    // The inner shell is ended after one second of processor time.
-    let computes = "sh -c 'ulimit -t 1; while :; do :; done'; true";
+    // The inner shell computes until it has used one second. `ulimit -t` counts clock ticks, and ends it too early under load.
+    let computes = "sh -c 'while times >used; read -r user _ <used; [ -z \"${user##0m0*}\" ]; \
+                    do n=0; while [ $n -lt 10000 ]; do n=$((n + 1)); done; done'; true";
     let ended = run_on_one_processor(&[(computes, Alone, &[]), ("sleep 1", Alone, &[])]);
     let [(_, busy), (_, idle)] = &ended[..] else { panic!("both must end") };
-    assert!(busy.processor_time > Duration::from_millis(800), "{:?}", busy.processor_time);
+    assert!(busy.processor_time > Duration::from_millis(990), "{:?}", busy.processor_time);
     assert!(idle.processor_time < Duration::from_millis(500), "{:?}", idle.processor_time);
 }

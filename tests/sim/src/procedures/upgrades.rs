@@ -5,7 +5,6 @@
 
 use crate::check::violation;
 use crate::clients::connection::Client;
-use crate::scenario::Protocols;
 use crate::simulation::Simulation;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::Image;
@@ -28,8 +27,7 @@ impl Simulation {
         loop {
             self.wait_up_to(Duration::from_secs(2)).await;
             let Some(image) = self.image() else { continue };
-            // With the new protocol of groups, the operator of `administration` raises `group.version`.
-            let is_asked = |name| has_asked || (name == GROUP_VERSION && self.scenario.protocols != Protocols::Classic);
+            let is_asked = |name| has_asked || (name == GROUP_VERSION && self.enables_groups.get());
             if FEATURES
                 .iter()
                 .any(|feature| image.feature_level(feature.name) > feature.floor && !is_asked(feature.name))

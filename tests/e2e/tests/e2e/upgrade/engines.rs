@@ -75,12 +75,10 @@ impl Transactions {
 }
 
 fn retrying(call: impl Fn() -> KafkaResult<()>) -> KafkaResult<()> {
-    loop {
-        match call() {
-            Err(KafkaError::Transaction(why)) if why.is_retriable() => eprintln!("a transaction retries: {why}"),
-            outcome => return outcome,
-        }
-    }
+    Wait::at_most(TIMEOUT).until("a call of a transaction ends", || match call() {
+        Err(KafkaError::Transaction(why)) if why.is_retriable() => Err(why.to_string()),
+        outcome => Ok(outcome),
+    })
 }
 
 /// Returns whether the transaction was committed.

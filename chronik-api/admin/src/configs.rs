@@ -1,6 +1,6 @@
 //! Reads the configurations of topics, groups and brokers, and plans and applies their changes.
 
-use crate::announce::inventory_lines;
+use crate::amounts::inventory_lines;
 use crate::failure::Failure;
 use chronik_client::{Client, ClientError, Retries, Role, To, check};
 use chronik_core::copies::inventory::UNCLEAN_ELECTIONS;

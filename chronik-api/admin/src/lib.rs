@@ -9,7 +9,7 @@
 //! - [`values`], [`offsets`], [`names`]: parse what people type. [`text`]: formats sizes and dates.
 //! - [`failure`], [`hints`]: errors, with their remedies. [`tls`]: TLS for outgoing connections.
 
-pub mod announce;
+pub mod amounts;
 pub mod configs;
 pub mod failure;
 pub mod filter;

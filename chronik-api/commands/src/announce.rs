@@ -2,7 +2,7 @@
 //! and the line goes to standard error, so that scripts can use them.
 
 use super::{ClientArgs, output};
-use chronik_admin::announce::inventory_lines;
+use chronik_admin::amounts::inventory_lines;
 use chronik_admin::failure::{self, Failure};
 use chronik_client::Client;
 use chronik_core::copies::loss::Loss;

@@ -112,7 +112,9 @@ async fn append(partition: &Arc<Partition>, clock: Clock) -> Result<Offset, Stri
     let batch = CheckedBatch::trusted(builder.build());
     let (info, ack) = partition.append(batch, Acks::All, clock.now()).map_err(|why| why.to_string())?;
     partition.write();
-    let reported = tokio::time::timeout(TIMEOUT, ack.expect("it was asked for")).await.expect("the acknowledgement arrives in time");
+    let reported = tokio::time::timeout(TIMEOUT, ack.expect("it was asked for"))
+        .await
+        .expect("the acknowledgement arrives in time");
     reported.expect("the log sends an acknowledgement").map_err(|why| why.to_string()).map(|()| info.base_offset)
 }
 

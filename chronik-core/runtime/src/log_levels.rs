@@ -240,6 +240,9 @@ mod tests {
         assert_eq!((of(&levels, ROOT), of(&levels, "chronik_link")), (LevelFilter::WARN, LevelFilter::TRACE));
         let before = applied.lock().expect("the lock is not poisoned").clone();
         assert!(levels.configure("chronik_api=loud").is_err());
-        assert_eq!((of(&levels, ROOT), applied.lock().expect("the lock is not poisoned").clone()), (LevelFilter::WARN, before));
+        assert_eq!(
+            (of(&levels, ROOT), applied.lock().expect("the lock is not poisoned").clone()),
+            (LevelFilter::WARN, before)
+        );
     }
 }

@@ -3,7 +3,7 @@
 use crate::ClientArgs;
 use crate::announce::DryRun;
 use crate::follow::follow;
-use chronik_admin::announce::amount_of_topic;
+use chronik_admin::amounts::amount_of_topic;
 use chronik_admin::configs::{self, Owner};
 use chronik_admin::failure;
 use chronik_admin::failure::Failure;

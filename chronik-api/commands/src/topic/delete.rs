@@ -3,7 +3,7 @@
 use super::{first_pattern, undo, without_repeats};
 use crate::announce::DryRun;
 use crate::{ClientArgs, mirror, output};
-use chronik_admin::announce::amount_of_topic;
+use chronik_admin::amounts::amount_of_topic;
 use chronik_admin::failure::{self, Failure};
 use chronik_admin::hints::explained;
 use chronik_admin::mirror_locks;

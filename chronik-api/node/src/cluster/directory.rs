@@ -8,7 +8,7 @@ use super::{METADATA_DIRECTORY, metadata_engine, own_address};
 use crate::assemble::Purpose;
 use crate::assemble::engines::Engines;
 use crate::assemble::state_files::StateFileDirectory;
-use chronik_cluster::quorum::disk::{Disk, DiskError, NoReserve, Stored};
+use chronik_cluster::quorum::disk::{Disk, DiskError, NoReserve, StoredQuorum};
 use chronik_cluster::quorum::growth::{Growth, GrowthError, MetadataLocation};
 use chronik_cluster::quorum::opening;
 use chronik_config::{Config, Engine};
@@ -81,12 +81,12 @@ impl DirectoryError {
 }
 
 /// What this directory holds of a cluster's node. Changes nothing in it.
-async fn stored(directory: &Path, purpose: Purpose) -> Result<Stored, DirectoryError> {
+async fn stored(directory: &Path, purpose: Purpose) -> Result<StoredQuorum, DirectoryError> {
     if !directory.exists() {
-        return Ok(Stored::default());
+        return Ok(StoredQuorum::default());
     }
     let engine = metadata_engine(directory, purpose)?;
-    let stored = Stored::read(&engine).await?;
+    let stored = StoredQuorum::read(&engine).await?;
     engine.close().await?;
     Ok(stored)
 }

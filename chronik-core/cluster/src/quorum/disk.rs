@@ -122,7 +122,7 @@ impl Reserve for NoReserve {
 
 /// What an engine holds of a cluster's node.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Stored {
+pub struct StoredQuorum {
     pub directory_id: Option<[u8; 16]>,
     /// The first state of the cluster, or a later one.
     pub has_state: bool,
@@ -130,7 +130,7 @@ pub struct Stored {
     pub has_run: bool,
 }
 
-impl Stored {
+impl StoredQuorum {
     /// Changes nothing in the engine.
     pub async fn read(engine: &dyn WalEngine) -> Result<Self, DiskError> {
         let entries = match engine.open(ENTRIES_LOG, OpenOptions { mode: OpenMode::Existing, ..OPEN_OPTIONS }).await {

@@ -7,7 +7,7 @@
 //! **The third step decides.** Before it, the Raft state is only a copy. Nothing runs on it, the broker may still start alone,
 //! and the next growth writes it again. Afterwards no release starts alone. So there are never two histories of the metadata.
 
-use super::disk::{Disk, DiskError, Reserve, Stored};
+use super::disk::{Disk, DiskError, Reserve, StoredQuorum};
 use super::node;
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::{FIRST_TERM, Member, Persist, Recovered, Settings, SnapshotChange};
@@ -31,7 +31,7 @@ pub enum MetadataLocation {
 }
 
 impl MetadataLocation {
-    pub fn of(single: Option<&SingleLog>, stored: Stored) -> Self {
+    pub fn of(single: Option<&SingleLog>, stored: StoredQuorum) -> Self {
         let has_moved = single.is_some_and(|single| single.has_moved);
         let is_copied = single.is_some_and(|single| stored.directory_id == Some(single.directory_id));
         match (has_moved, stored.has_state) {

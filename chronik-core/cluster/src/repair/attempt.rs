@@ -18,7 +18,7 @@ use chronik_core::wal::repair::{CorruptData, Damage};
 use chronik_core::wal::{Cause, ReadRange, WalError};
 use chronik_replicas::partitions::Partition;
 use chronik_replicas::partitions::damage::{DAMAGED_RANGES_MAX, Entry, repairable, skipped};
-use chronik_replicas::partitions::inspecting::Stored;
+use chronik_replicas::partitions::inspecting::StoredLog;
 use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::Arc;
@@ -105,7 +105,7 @@ fn copied(result: Result<bool, WalError>) -> Result<Copied, WalError> {
 
 struct Attempt<'a> {
     repairs: &'a Repairs,
-    stored: &'a Stored,
+    stored: &'a StoredLog,
     topic: &'a str,
     /// `None` if the damage has prevented the recovery of the replica.
     partition: Option<Arc<Partition>>,

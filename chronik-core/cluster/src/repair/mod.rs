@@ -29,7 +29,7 @@ use chronik_core::time::Timestamp;
 use chronik_replicas::metadata::MetadataLog;
 use chronik_replicas::partitions::PartitionTable;
 use chronik_replicas::partitions::damage::{DamageList, Entry};
-use chronik_replicas::partitions::inspecting::Stored;
+use chronik_replicas::partitions::inspecting::StoredLog;
 use chronik_runtime::metrics::Count;
 use chronik_runtime::{Runtime, lock};
 use chronik_wire::operations::DescribeDamage;
@@ -66,10 +66,10 @@ pub struct Repairs {
 
 impl Repairs {
     /// The log of an assigned replica.
-    fn stored(&self, id: LogId) -> Option<Stored> {
+    fn stored(&self, id: LogId) -> Option<StoredLog> {
         let log = self.partitions.engines().paired_log(id).filter(|_| self.partitions.is_assigned(id))?;
         let engines = self.partitions.engines().clone();
-        Some(Stored { id, log, runtime: self.runtime.clone(), engines, is_background: false, is_stale_copy: false })
+        Some(StoredLog { id, log, runtime: self.runtime.clone(), engines, is_background: false, is_stale_copy: false })
     }
 
     pub fn new(

@@ -10,7 +10,7 @@ use chronik_core::wal::{Cause, Run, WalError};
 use chronik_replicas::partitions::Partition;
 use chronik_replicas::partitions::damage::repairable;
 use chronik_replicas::partitions::future_logs::Patches;
-use chronik_replicas::partitions::inspecting::Stored;
+use chronik_replicas::partitions::inspecting::StoredLog;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -132,7 +132,7 @@ pub(super) async fn patches(
 }
 
 /// The offsets of the segment with this one, and whether it is sealed.
-pub(super) fn segment_of(stored: &Stored, offset: Offset) -> Option<(Range<Offset>, bool)> {
+pub(super) fn segment_of(stored: &StoredLog, offset: Offset) -> Option<(Range<Offset>, bool)> {
     let segment = stored.log.segmented()?.segments().into_iter().find(|segment| segment.end > offset)?;
     Some((segment.base..segment.end, segment.sealed))
 }

@@ -11,7 +11,7 @@ use chronik_core::wal::repair::{CorruptData, Inspected};
 use chronik_core::wal::{Cause, Survives, WalError};
 use chronik_replicas::engines::state_files::SCRUB;
 use chronik_replicas::partitions::damage::DAMAGED_RANGES_MAX;
-use chronik_replicas::partitions::inspecting::Stored;
+use chronik_replicas::partitions::inspecting::StoredLog;
 use chronik_runtime::lock;
 use chronik_wire::operations::repair::{Damaged, Position, Step};
 use serde::{Deserialize, Serialize};
@@ -140,7 +140,7 @@ impl Check<'_> {
         let offline = || WalError::Io(Cause::new("the replica is offline: see the log of its node"));
         let is_served = repairs.partitions.get(id.topic, id.partition).is_some() || repairs.list().holds(id);
         let stored = repairs.stored(id).filter(|_| is_served).ok_or_else(offline)?;
-        let stored = Stored { is_background: self.rate.is_some(), ..stored };
+        let stored = StoredLog { is_background: self.rate.is_some(), ..stored };
         // The log may grow faster than it is checked.
         let mut left = Offset(at.offset)..at.end.map_or(stored.log.state().written_end, Offset);
         while let Some(piece) = stored.next(&mut left).await? {

@@ -14,7 +14,7 @@ use chronik_core::wal::repair::{CorruptData, Damage, Inspected};
 use chronik_core::wal::{Cause, WalError};
 use chronik_replicas::engines::copies::{Copies, Listing};
 use chronik_replicas::engines::is_incomplete;
-use chronik_replicas::partitions::inspecting::Stored;
+use chronik_replicas::partitions::inspecting::StoredLog;
 use chronik_wire::operations::repair::{Offer, Position, StaleCopyOffer};
 use chronik_wire::operations::{ReadCopy, ReadSpare};
 use std::collections::BTreeSet;
@@ -63,7 +63,8 @@ pub async fn offer_stale_copy(
     if let Some(stale_copy) = spares.get(*number) {
         let log = logs.open_stale_copy(&stale_copy.location).await.map_err(|why| WalError::Io(Cause::new(why)))?;
         let runtime = repairs.runtime.clone();
-        let stored = Stored { id, log, runtime, engines: engines.clone(), is_background: false, is_stale_copy: true };
+        let stored =
+            StoredLog { id, log, runtime, engines: engines.clone(), is_background: false, is_stale_copy: true };
         offer = offer_from(repairs, &stored, Offset(from.offset), Some(Offset(*upto)), bytes_max).await?;
         // The first compaction has no progress until it ends.
         if is_incomplete(&*stored.log).await? {
@@ -75,7 +76,7 @@ pub async fn offer_stale_copy(
 
 async fn offer_from(
     repairs: &Repairs,
-    stored: &Stored,
+    stored: &StoredLog,
     from: Offset,
     upto: Option<Offset>,
     bytes_max: usize,
@@ -138,7 +139,7 @@ pub(super) enum Found {
 /// The other replicas of a partition, during one attempt.
 pub(super) struct Sources<'a> {
     pub repairs: &'a Repairs,
-    pub own: &'a Stored,
+    pub own: &'a StoredLog,
     pub nodes: Vec<NodeId>,
     /// `None` if the replica is not open.
     pub epochs: Option<Epochs>,

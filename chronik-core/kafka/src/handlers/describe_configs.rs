@@ -19,7 +19,7 @@ use chronik_core::names;
 use chronik_core::security::{Operation, Resource};
 use chronik_proto_kafka::api::describe_configs::*;
 use chronik_proto_kafka::{ErrorCode, Str};
-use chronik_replicas::engines::Stored;
+use chronik_replicas::engines::EngineInfo;
 use chronik_replicas::metadata::settings;
 use std::borrow::Cow;
 
@@ -117,7 +117,7 @@ fn topic_entries(call: &Call, image: &Image, name: &str) -> Result<Vec<ConfigEnt
     let topic = image.topic(name).ok_or_else(unknown)?;
     let mut entries = describe_config::entries_of_topic(image, name);
     // This cannot be set for a topic, but it matters to users who check the topic's durability.
-    let survives = call.broker.partitions.engines().stored(&topic.config.storage).map_or(UNKNOWN, Stored::survives);
+    let survives = call.broker.partitions.engines().stored(&topic.config.storage).map_or(UNKNOWN, EngineInfo::survives);
     let def = broker_config::definition(STORAGE_SURVIVES);
     entries.extend(def.map(|def| ConfigEntry::read_only(def.name, survives.to_owned(), def.documentation)));
     entries.sort_by(|one, other| one.name.cmp(&other.name));

@@ -61,13 +61,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 /// The storage engine of a topic, or the default one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Stored {
+pub struct EngineInfo {
     /// The engine's name. For a plug-in, also its own name and version.
     pub engine: String,
     pub survives: Survives,
 }
 
-impl Stored {
+impl EngineInfo {
     /// The value of `chronik.storage.survives`.
     pub fn survives(&self) -> &'static str {
         self.survives.word()
@@ -130,7 +130,7 @@ struct Configured {
     engine: Result<Arc<dyn WalEngine>, String>,
     /// Why an engine that has started is not used.
     refused: OnceLock<String>,
-    stored: Stored,
+    stored: EngineInfo,
     segments: bool,
     replaces_segments: bool,
 }
@@ -195,7 +195,7 @@ pub trait ShadowStore: Send + Sync {
 impl Configured {
     fn new(label: String, engine: Arc<dyn WalEngine>) -> Self {
         let capabilities = engine.capabilities();
-        let stored = Stored { engine: label, survives: capabilities.survives };
+        let stored = EngineInfo { engine: label, survives: capabilities.survives };
         let replaces_segments = capabilities.segments && engine.replaces_segments();
         Self {
             engine: Ok(engine),
@@ -207,7 +207,7 @@ impl Configured {
     }
 
     fn unusable(name: &str, why: String) -> Self {
-        let stored = Stored { engine: name.to_owned(), survives: Survives::Nothing };
+        let stored = EngineInfo { engine: name.to_owned(), survives: Survives::Nothing };
         Self { engine: Err(why), refused: OnceLock::new(), stored, segments: false, replaces_segments: false }
     }
 
@@ -312,19 +312,19 @@ impl Engines {
     }
 
     /// The default engine's description and whether it keeps segments; `None` if it cannot be used.
-    pub fn usable_default(&self) -> Option<(&Stored, bool)> {
+    pub fn usable_default(&self) -> Option<(&EngineInfo, bool)> {
         let default = self.get(&self.default).filter(|configured| configured.engine.is_ok())?;
         Some((&default.stored, default.segments))
     }
 
     /// The storage of topics that do not name an engine.
-    pub fn default_stored(&self) -> Stored {
-        let unknown = || Stored { engine: self.default.clone(), survives: Survives::Nothing };
+    pub fn default_stored(&self) -> EngineInfo {
+        let unknown = || EngineInfo { engine: self.default.clone(), survives: Survives::Nothing };
         self.get(&self.default).map_or_else(unknown, |configured| configured.stored.clone())
     }
 
     /// The storage of a named engine; `None` if it does not exist or cannot be used.
-    pub fn stored(&self, name: &str) -> Option<&Stored> {
+    pub fn stored(&self, name: &str) -> Option<&EngineInfo> {
         self.get(name).filter(|configured| configured.engine.is_ok()).map(|configured| &configured.stored)
     }
 

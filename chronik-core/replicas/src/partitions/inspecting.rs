@@ -1,4 +1,4 @@
-//! Reads a range of a log to find damaged records, in any storage engine. [`Stored`] is the log that is read.
+//! Reads a range of a log to find damaged records, in any storage engine. [`StoredLog`] is the log that is read.
 
 use crate::engines::Engines;
 use crate::partitions::damage::{DAMAGED_RANGES_MAX, repairable};
@@ -26,7 +26,7 @@ const SINGLE_RUNS_MAX: usize = 100;
 
 /// The log of a replica. It may be open although its replica is not, because the recovery has found damage.
 #[derive(Clone)]
-pub struct Stored {
+pub struct StoredLog {
     pub id: LogId,
     pub log: Arc<dyn Wal>,
     pub runtime: Runtime,
@@ -43,7 +43,7 @@ fn lacks_resources(why: &WalError) -> bool {
     ["memory", "open files", "temporarily"].iter().any(|words| text.contains(words))
 }
 
-impl Stored {
+impl StoredLog {
     /// Runs a job with the files of the log. It fails if their disk goes offline meanwhile.
     pub async fn blocking<T: Send + 'static>(
         &self,

@@ -1,6 +1,6 @@
 //! Reads a copy and an in-sync replica side by side, for [`chronik_core::copies::redundancy`]. It writes nothing.
 
-use super::inspecting::Stored;
+use super::inspecting::StoredLog;
 use super::totals::Totals;
 use crate::engines::Engines;
 use crate::engines::quarantine::Folder;
@@ -147,7 +147,7 @@ impl RedundancyChecker {
     async fn read(&self, id: LogId, side: Side, log: Arc<dyn Wal>, from: Offset) -> Result<(Piece, bool), String> {
         let (runtime, engines) = (self.runtime.clone(), self.engines.clone());
         // A copy must be readable while the disk of the serving log is offline: the refill may wait for its check.
-        let stored = Stored { id, log, runtime, engines, is_background: false, is_stale_copy: side == Side::Copy };
+        let stored = StoredLog { id, log, runtime, engines, is_background: false, is_stale_copy: side == Side::Copy };
         let failed = |why: WalError| format!("a log cannot be read: {}", with_causes(&why));
         let (mut piece, mut is_corrupt) = (Piece::default(), false);
         match stored.next(&mut (from..END)).await.map_err(failed)? {

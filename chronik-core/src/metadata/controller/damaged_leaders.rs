@@ -2,7 +2,7 @@
 
 use super::Decision;
 use super::draft::Draft;
-use super::partition_state::{Lead, next_state};
+use super::partition_state::{Lead, choose_leader_and_isr};
 use crate::ids::{LogId, NodeId};
 use crate::metadata::image::Image;
 use crate::metadata::snapshot::partition_record;
@@ -14,7 +14,7 @@ pub fn replace_damaged_leader(image: &Image, leader: NodeId, successors: &[(LogI
     for &(log, successor) in successors {
         let was = draft.image().partition(log.topic, log.partition);
         let Some(was) = was.filter(|was| was.leader == Some(leader)) else { continue };
-        let next = next_state(draft.image(), log, was.clone(), None, Lead::To(successor));
+        let next = choose_leader_and_isr(draft.image(), log, was.clone(), None, Lead::To(successor));
         let Some(next) = next.filter(|next| next.leader == Some(successor)) else { continue };
         draft.push(partition_record(log.topic, log.partition, &next));
     }

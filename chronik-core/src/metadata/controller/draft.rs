@@ -1,7 +1,7 @@
 //! Builds a decision in several steps. Each step sees the changes of the previous ones.
 
 use super::Decision;
-use super::partition_state::{Lead, Loss, next_state};
+use super::partition_state::{Lead, Loss, choose_leader_and_isr};
 use crate::ids::{LogId, NodeId, TopicId};
 use crate::metadata::apply::{Change, Delta};
 use crate::metadata::image::{Broker, Image, Partition, Topic};
@@ -82,7 +82,7 @@ impl Draft {
 
     /// Like [`Draft::update`], but starts from a changed state.
     pub fn update_from(&mut self, log: LogId, target: Partition, loss: Option<Loss>, lead: Lead<'_>) -> bool {
-        let Some(next) = next_state(&self.image, log, target, loss, lead) else { return false };
+        let Some(next) = choose_leader_and_isr(&self.image, log, target, loss, lead) else { return false };
         if self.image.partition(log.topic, log.partition).is_some_and(|was| was.unclean_epoch != next.unclean_epoch) {
             self.record_data_loss(log);
         }

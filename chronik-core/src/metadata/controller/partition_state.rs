@@ -83,7 +83,7 @@ pub(super) struct Loss {
 
 /// Determines the new state of a partition, starting from `target`, which contains the changed replicas and sets.
 /// `None` if the state stays the same.
-pub(super) fn next_state(
+pub(super) fn choose_leader_and_isr(
     image: &Image,
     log: LogId,
     target: Partition,

@@ -5,7 +5,7 @@ use super::observed::Reporter;
 use super::{address, registered_listener};
 use crate::facts::{ALONE, Fact};
 use async_trait::async_trait;
-use chronik_cluster::quorum::disk::{NoReserve, Stored};
+use chronik_cluster::quorum::disk::{NoReserve, StoredQuorum};
 use chronik_cluster::quorum::growth::{Growth, MetadataLocation};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::raft::Settings;
@@ -33,7 +33,7 @@ impl Directory {
     /// The log of a single broker, if it is the valid metadata. Fails if the broker has grown and has lost its metadata.
     async fn look(&self) -> Result<(MetadataLocation, Option<SingleLog>), Box<dyn Error>> {
         let single = SingleLog::read(&*self.records, self.defaults.clone()).await?;
-        match MetadataLocation::of(single.as_ref(), Stored::read(&*self.raft).await?) {
+        match MetadataLocation::of(single.as_ref(), StoredQuorum::read(&*self.raft).await?) {
             MetadataLocation::GrownAndLost => Err("the metadata of the cluster is missing".into()),
             location @ MetadataLocation::Alone { .. } => Ok((location, single)),
             location => Ok((location, None)),

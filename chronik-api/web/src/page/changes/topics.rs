@@ -1,7 +1,7 @@
 //! Creates, extends, deletes and restores topics.
 
 use super::{Change, Done, Error, Work, configs};
-use chronik_admin::announce::amount_of_topic;
+use chronik_admin::amounts::amount_of_topic;
 use chronik_admin::plans::Remark;
 use chronik_admin::topic::create::NewTopic;
 use chronik_admin::topic::{change, create, delete, undo};

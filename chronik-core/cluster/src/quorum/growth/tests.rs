@@ -52,7 +52,7 @@ impl Directory {
     }
 
     async fn location(&self) -> MetadataLocation {
-        MetadataLocation::of(Some(&self.single().await), Stored::read(&*self.raft).await.expect("read"))
+        MetadataLocation::of(Some(&self.single().await), StoredQuorum::read(&*self.raft).await.expect("read"))
     }
 
     /// Grows with at most this many writes. Returns whether it has finished.
@@ -117,7 +117,7 @@ async fn the_state_of_a_cluster_that_has_run_is_never_taken_for_a_copy() {
     let directory = Directory::new(&Runtime::tokio(Clock::start()).expect("a thread"));
     let end = directory.run_alone("first").await.expect("it runs").position().next;
     assert!(directory.grow(WRITES_MAX).await);
-    let without_raft = MetadataLocation::of(Some(&directory.single().await), Stored::default());
+    let without_raft = MetadataLocation::of(Some(&directory.single().await), StoredQuorum::default());
     assert_eq!(without_raft, MetadataLocation::GrownAndLost);
 
     let how = OpenOptions { mode: OpenMode::Existing, segment_bytes: 1 << 20 };

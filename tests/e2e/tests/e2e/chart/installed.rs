@@ -221,7 +221,8 @@ fn subcharts_get_their_own_names_and_keep_them() {
         { name: chronik, version: '*', condition: chronik.enabled },
         { name: chronik, version: '*', condition: audit.enabled, alias: audit } ] }";
     fs::write(home.path().join("Chart.yaml"), description).expect("written");
-    let values = "chronik: { image: a, nodes: 1 }\naudit: { image: a, nodes: 1, enabled: false }\n";
+    let values =
+        "chronik: { image: a, nodes: 1, allowWithoutFirstUser: true }\naudit: { image: a, nodes: 1, enabled: false }\n";
     fs::write(home.path().join("values.yaml"), values).expect("written");
     fs::create_dir(home.path().join("charts")).expect("created");
     succeeds(Command::new("cp").arg("-r").arg(Chart::new().path).arg(home.path().join("charts/chronik")));

@@ -103,8 +103,9 @@ impl Chart {
 
     /// `values` are those of `--set`, and further options of helm after line ends.
     pub fn add_to(&self, helm: &mut Command, values: &str) {
-        // Released charts lack the value.
-        let open = if self.path.starts_with(cache()) { "" } else { ",allowWithoutFirstUser=true" };
+        // Released charts lack the value, and an upgrade does not need it.
+        let is_new = !self.path.starts_with(cache()) && !values.contains("--reuse-values");
+        let open = if is_new { ",allowWithoutFirstUser=true" } else { "" };
         helm.arg(&self.path).args(["--set", &format!("image=chronik{open}"), "--set"]).args(values.lines());
     }
 

@@ -131,8 +131,13 @@ fn logs_in_plugin(cluster: &Cluster) -> usize {
 fn a_cluster_of_the_last_release_leaves_its_plugin_under_load() {
     let library = chronik_kit::built::plugin("segment");
     let plugin = format!("storage.plugins=[{{ name = \"cold\", path = {library:?} }}]");
-    let settings =
-        [plugin.as_str(), "storage.engine=cold", "groups.offsets_partitions=4", "transactions.state_partitions=4"];
+    let settings = [
+        plugin.as_str(),
+        "storage.engine=cold",
+        "storage.internal_engine=cold",
+        "groups.offsets_partitions=4",
+        "transactions.state_partitions=4",
+    ];
     let mut cluster = Cluster::start_release_with(3, &release(super::PREVIOUS), &settings);
     create_topic(&cluster);
     let configs = "--config cleanup.policy=compact --config delete.retention.ms=0 --config min.insync.replicas=2";
@@ -171,6 +176,7 @@ fn a_cluster_of_the_last_release_leaves_its_plugin_under_load() {
 
     for id in cluster.ids() {
         cluster.set(id, "storage.engine=");
+        cluster.set(id, "storage.internal_engine=");
         cluster.set(id, "storage.plugins=");
         replace(&mut cluster, &clients, id, &binary());
     }

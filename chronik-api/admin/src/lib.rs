@@ -4,7 +4,7 @@
 //! [`plans`].
 //!
 //! - [`topic`], [`group`], [`acl`], [`user`], [`quota`], [`configs`], [`schema`]: plan and apply changes of these.
-//!   [`announce`], [`rights`], [`mirror_locks`]: what is checked before.
+//!   [`amounts`], [`rights`], [`mirror_locks`]: what is checked before.
 //! - [`produce`]: builds records. [`filter`]: selects them. [`record_json`], [`java_types`]: show them.
 //! - [`values`], [`offsets`], [`names`]: parse what people type. [`text`]: formats sizes and dates.
 //! - [`failure`], [`hints`]: errors, with their remedies. [`tls`]: TLS for outgoing connections.

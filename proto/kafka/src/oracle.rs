@@ -182,11 +182,16 @@ where
         "ConsumerGroupHeartbeatResponse",
         "ShareFetchResponse",
     ];
-    // These have tagged fields that Kafka does not know, so the oracle does not check their content.
-    const HAVE_OWN_FIELDS: [&str; 3] =
-        ["AlterUserScramCredentialsRequest", "DescribeUserScramCredentialsResponse", "WriteTxnMarkersRequest"];
+    // From these versions on, they have tagged fields that Kafka does not know, so the oracle does not check their content.
+    const HAVE_OWN_FIELDS: [(&str, i16); 4] = [
+        ("AddPartitionsToTxnRequest", 5),
+        ("AlterUserScramCredentialsRequest", 0),
+        ("DescribeUserScramCredentialsResponse", 0),
+        ("WriteTxnMarkersRequest", 2),
+    ];
     let name = std::any::type_name::<Ours>().rsplit("::").next().unwrap_or_default();
-    if bytes.is_empty() || NULLS_DIFFER.contains(&name) || HAVE_OWN_FIELDS.contains(&name) {
+    let has_own_fields = HAVE_OWN_FIELDS.iter().any(|(own, since)| *own == name && version >= *since);
+    if bytes.is_empty() || NULLS_DIFFER.contains(&name) || has_own_fields {
         return Ok(());
     }
     let at = draw.below(bytes.len() as u64) as usize;

@@ -65,7 +65,7 @@ impl<K> Coordinator<K> {
             let subscription = protocol.and_then(|protocol| Subscription::decode(&member.metadata(protocol)));
             let metadata =
                 metadata_of(member, subscription.ok_or(GroupError::NotConverted(NotConverted::Subscription))?);
-            let partitions = decode_assignment(&member.assignment, &self.image);
+            let partitions = decode_assignment(&member.assignment, protocol.unwrap_or_default(), &self.image);
             let partitions = partitions.ok_or(GroupError::NotConverted(NotConverted::Assignment))?;
             let assigned = with_epoch(partitions.clone(), epoch);
             let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::NEW.clone() };

@@ -52,15 +52,19 @@ impl Subscription {
     }
 }
 
+/// The assignors that come with Kafka's clients. Their members need no user data in an assignment, but librdkafka's leader copies that
+/// of each subscription into it.
+const STANDARD_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 /// An assignment, with the ids of the topics. `None` if it is invalid, or has data of a custom assignor that would be lost.
-pub fn decode_assignment(assignment: &Bytes, image: &Image) -> Option<Partitions> {
+pub fn decode_assignment(assignment: &Bytes, assignor: &str, image: &Image) -> Option<Partitions> {
     if assignment.is_empty() {
         return Some(Partitions::new());
     }
     let mut input = Reader::of_consumer(assignment.clone());
     i16::take(&mut input).ok()?;
     let topics = take_topics(&mut input)?;
-    take_user_data(&mut input).filter(Vec::is_empty)?;
+    take_user_data(&mut input).filter(|data| data.is_empty() || STANDARD_ASSIGNORS.contains(&assignor))?;
     Some(to_ids(topics, image))
 }
 

@@ -176,12 +176,14 @@ fn a_conversion_that_cannot_be_stored_is_undone() {
     assert_eq!((classic[0].len(), world.state()), (4, "Stable"));
 }
 
-#[test]
-fn members_with_data_of_a_custom_assignor_are_not_converted() {
+/// Lets a member of the new protocol join a classic group whose assignment has user data.
+fn convert_with_user_data(assignor: &str) -> Result<(), GroupError> {
     let mut world = World::new(&[("t", 4)]);
-    let other = Classic::default();
-    let key = other.join(&mut world);
-    let Some(Reply::Joined(joined)) = world.sim.replies.remove(&key) else { panic!("not joined") };
+    let mut join = Classic::default().request(1);
+    join.protocols[0].name = assignor.into();
+    world.sim.coordinator.join(world.sim.now(), join, 998);
+    world.sim.commit_writes();
+    let Some(Reply::Joined(joined)) = world.sim.replies.remove(&998) else { panic!("not joined") };
     let custom = crate::record_fields::key(1, |out| {
         out.length(Some(0), true);
         Bytes::from_static(b"own data").put(out);
@@ -195,10 +197,19 @@ fn members_with_data_of_a_custom_assignor_are_not_converted() {
     };
     world.sim.coordinator.sync(world.sim.now(), sync, 999);
     world.sim.commit_writes();
-    assert_eq!(
-        world.beat(Client::new("new", &["t"]).request()),
-        Err(GroupError::NotConverted(NotConverted::Assignment))
-    );
+    world.beat(Client::new("new", &["t"]).request()).map(drop)
+}
+
+#[test]
+fn members_with_data_of_a_custom_assignor_are_not_converted() {
+    assert_eq!(convert_with_user_data("by-tenant"), Err(GroupError::NotConverted(NotConverted::Assignment)));
+}
+
+#[test]
+fn members_with_user_data_of_a_standard_assignor_are_converted() {
+    for assignor in ["range", "roundrobin", "sticky", "cooperative-sticky"] {
+        assert_eq!(convert_with_user_data(assignor), Ok(()), "{assignor}");
+    }
 }
 
 /// A request with a second protocol of this size.

@@ -85,12 +85,8 @@ impl Writer {
         self.out.put_slice(text.unwrap_or_default().as_bytes());
     }
 
-    pub fn varint(&mut self, mut value: u32) {
-        while value >= 0x80 {
-            self.out.put_u8(value as u8 | 0x80);
-            value >>= 7;
-        }
-        self.out.put_u8(value as u8);
+    pub fn varint(&mut self, value: u32) {
+        crate::batch::put_unsigned_varint(&mut self.out, value.into());
     }
 
     /// Ends a structure, with those tagged fields that have a value.
@@ -125,15 +121,8 @@ impl Reader {
     }
 
     pub fn varint(&mut self) -> Result<u32, NotARecord> {
-        let mut value = 0u32;
-        for shift in (0..35).step_by(7) {
-            let byte = u32::from(self.bytes(1)?[0]);
-            value |= (byte & 0x7f).checked_shl(shift).unwrap_or(0);
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(NotARecord::Length)
+        let raw = crate::batch::unsigned_varint(35, || self.bytes(1).map(|byte| byte[0]))?;
+        raw.map(|raw| raw as u32).ok_or(NotARecord::Length)
     }
 
     /// Reads a length; `None` means null. In the classic encoding a wide one has four bytes instead of two.

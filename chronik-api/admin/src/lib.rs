@@ -7,11 +7,12 @@
 //!   [`amounts`], [`rights`], [`mirror_locks`]: what is checked before.
 //! - [`produce`]: builds records. [`filter`]: selects them. [`record_json`], [`java_types`]: show them.
 //! - [`values`], [`offsets`], [`names`]: parse what people type. [`text`]: formats sizes and dates.
-//! - [`failure`], [`hints`]: errors, with their remedies. [`tls`]: TLS for outgoing connections.
+//! - [`failure`], [`hints`]: errors, with their remedies. [`tls`]: TLS for outgoing connections. [`files`]: replaces files.
 
 pub mod amounts;
 pub mod configs;
 pub mod failure;
+pub mod files;
 pub mod filter;
 pub mod hints;
 pub mod java_types;

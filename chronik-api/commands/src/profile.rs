@@ -15,8 +15,8 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::io::{self};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 const FILE_VARIABLE: &str = "CHRONIK_PROFILES_FILE";
@@ -118,8 +118,8 @@ impl Profiles {
             return Err(failed(&"other users may read or change the file. Make it private with chmod 600"));
         }
         let content = File::open(&path).and_then(text::read_file).map_err(|why| failed(&why))?;
-        let text = text::decode(&content).map_err(|why| failed(&why))?;
-        toml::from_str(text).map_err(|why| {
+        let text = chronik_config::decode_toml(&content).map_err(|why| failed(&why))?;
+        toml::from_str(&text).map_err(|why| {
             // The full error quotes the line, which may have a password.
             let before = text.bytes().take(why.span().map_or(0, |span| span.start));
             failed(&format!("line {}: {}", 1 + before.filter(|byte| *byte == b'\n').count(), why.message()))
@@ -152,7 +152,6 @@ impl Profiles {
         let path = path().ok_or_else(unknown)?;
         let failed =
             |why: io::Error| Failure::failed(format!("cannot write the profiles to {}: {why}", path.display()));
-        // A symbolic link stays one.
         let target = fs::canonicalize(&path).or_else(|_| std::path::absolute(&path)).map_err(failed)?;
         let directory = target.parent().unwrap_or(Path::new("/"));
         DirBuilder::new().recursive(true).mode(0o700).create(directory).map_err(failed)?;
@@ -161,12 +160,7 @@ impl Profiles {
         let mut profiles = Self::read()?;
         change(&mut profiles)?;
         let text = toml::to_string(&profiles).map_err(|why| failed(io::Error::other(why)))?;
-        let new = target.with_added_extension("new");
-        // An interrupted command may have left it.
-        let _ = fs::remove_file(&new);
-        let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new).map_err(failed)?;
-        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
-        written.and_then(|()| fs::rename(&new, &target)).map_err(failed)?;
+        chronik_admin::files::replace(&target, text.as_bytes(), 0o600).map_err(failed)?;
         Ok(path)
     }
 }

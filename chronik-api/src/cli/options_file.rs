@@ -9,8 +9,9 @@ use std::path::Path;
 pub(super) fn read(path: &Path) -> Result<Vec<OsString>, String> {
     let failed = |why: String| format!("--options-file {}: {why}", path.display());
     let bytes = File::open(path).and_then(text::read_file).map_err(|why| failed(why.to_string()))?;
-    let text = text::decode(&bytes).map_err(|why| failed(why.to_string()))?;
-    parse(text, &|name| std::env::var(name).ok()).map_err(failed)
+    let text =
+        text::decode(&bytes).and_then(|file| file.with_comments(&['#'])).map_err(|why| failed(why.to_string()))?;
+    parse(&text, &|name| std::env::var(name).ok()).map_err(failed)
 }
 
 /// Skips empty lines and comments.

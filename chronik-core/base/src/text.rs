@@ -1,5 +1,6 @@
 //! Text that people type or save: files as their editors write them, and escapes.
 
+use std::borrow::Cow;
 use std::char::{REPLACEMENT_CHARACTER, decode_utf16};
 use std::io::{self, Read};
 use std::iter::Peekable;
@@ -67,15 +68,18 @@ pub fn check_path(text: &str) -> Result<(), String> {
     Err(format!("begins with {scheme}://, but must be a local path. For a folder `{scheme}:`, write ./{scheme}:/…"))
 }
 
-/// Why bytes are no text in UTF-8.
+/// A line with an undecodable byte, or with a zero.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NotText {
-    #[error("it is in UTF-16. Save it as UTF-8, as with: iconv -f UTF-16 -t UTF-8")]
-    Utf16,
-    #[error(
-        "it is not in UTF-8: line {line} has the byte 0x{byte:02X}. Save it as UTF-8 in your editor, or with iconv"
-    )]
-    Other { line: usize, byte: u8 },
+#[error("line {line} is no text in UTF-8; save the file as UTF-8")]
+pub struct NotText {
+    pub line: usize,
+}
+
+impl NotText {
+    /// The error for the line that follows this text.
+    pub fn after(before: &[u8]) -> Self {
+        Self { line: 1 + before.iter().filter(|byte| **byte == b'\n').count() }
+    }
 }
 
 /// Removes the byte order mark before UTF-8.
@@ -83,29 +87,47 @@ pub fn without_bom(bytes: &[u8]) -> &[u8] {
     bytes.strip_prefix(BOM).unwrap_or(bytes)
 }
 
-/// Whether the bytes begin like text in UTF-16: with its byte order mark, or with so many zeros as English text has.
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    let beginning = &bytes[..bytes.len().min(1_000)];
-    let zeros = beginning.iter().filter(|byte| **byte == 0).count();
-    bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") || zeros * 3 > beginning.len()
+/// The text of a file, with U+FFFD for undecodable bytes. Comments may have these, so the reader of each format refuses them in
+/// its settings.
+#[derive(Debug)]
+pub struct Decoded<'a> {
+    pub text: Cow<'a, str>,
+    has_errors: bool,
 }
 
-/// Decodes a file in UTF-8, without its byte order mark.
-pub fn decode(bytes: &[u8]) -> Result<&str, NotText> {
-    if is_utf16(bytes) {
-        return Err(NotText::Utf16);
+/// Decodes a file as UTF-8, or as its byte order mark says.
+pub fn decode(bytes: &[u8]) -> Result<Decoded<'_>, NotText> {
+    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    refuse_zero(&text)?;
+    Ok(Decoded { text, has_errors })
+}
+
+impl<'a> Decoded<'a> {
+    /// Whether this part of the text had an undecodable byte.
+    pub fn is_undecodable(&self, part: &str) -> bool {
+        self.has_errors && part.contains(REPLACEMENT_CHARACTER)
     }
-    let bytes = without_bom(bytes);
-    std::str::from_utf8(bytes).map_err(|why| {
-        let (before, rest) = bytes.split_at(why.valid_up_to());
-        let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
-        NotText::Other { line, byte: rest.first().copied().unwrap_or_default() }
-    })
+
+    /// The text of a format in which a line is a comment if it begins with one of these characters.
+    pub fn with_comments(self, starts: &[char]) -> Result<Cow<'a, str>, NotText> {
+        let wrong =
+            self.text.lines().position(|line| !line.trim_start().starts_with(starts) && self.is_undecodable(line));
+        wrong.map_or(Ok(self.text), |index| Err(NotText { line: index + 1 }))
+    }
 }
 
-/// Decodes a file with a single value, such as a password: everything but the line ends that editors add at its end.
+/// Reads a file with a password or a token. Its bytes are not converted. Only what editors add is removed: the byte order mark
+/// of UTF-8, and line ends at its end.
 pub fn decode_value(bytes: &[u8]) -> Result<&str, NotText> {
-    Ok(decode(bytes)?.trim_end_matches(['\r', '\n']))
+    let bytes = without_bom(bytes);
+    let text = str::from_utf8(bytes).map_err(|why| NotText::after(&bytes[..why.valid_up_to()]))?;
+    refuse_zero(text)?;
+    Ok(text.trim_end_matches(['\r', '\n']))
+}
+
+/// No text file has a zero. A binary file has one, and so does UTF-16 without a byte order mark.
+fn refuse_zero(text: &str) -> Result<(), NotText> {
+    text.split_once('\0').map_or(Ok(()), |(before, _)| Err(NotText::after(before.as_bytes())))
 }
 
 /// What a backslash may precede, besides `t`, `n`, `r`, `f`, `uXXXX` and another backslash.
@@ -185,13 +207,27 @@ mod tests {
 
     #[test]
     fn files_are_decoded_as_editors_write_them() {
-        assert_eq!(decode(b"\xef\xbb\xbfa\r\nb"), Ok("a\r\nb"));
+        let read = |bytes| decode(bytes)?.with_comments(&['#']);
+        let saved = "\u{feff}a=\u{1f600}\u{fffd}\r\nb";
+        let utf16 = |order: fn(u16) -> [u8; 2]| Vec::from_iter(saved.encode_utf16().flat_map(order));
+        let (little, big) = (utf16(u16::to_le_bytes), utf16(u16::to_be_bytes));
+        for bytes in [saved.as_bytes(), &saved.as_bytes()[3..], &little, &big] {
+            assert_eq!(read(bytes).as_deref(), Ok(&saved[3..]));
+        }
+        assert_eq!(read(b" # f\xfcr\na").as_deref(), Ok(" # f\u{fffd}r\na"));
+        assert_eq!(read(b"# f\xfcr\nb\xfc"), Err(NotText { line: 2 }));
+        assert_eq!(read(&little[..little.len() - 1]), Err(NotText { line: 2 }));
+        assert_eq!(read(b"a\0b\0c\0\n\0"), Err(NotText { line: 1 }));
+        assert_eq!(read(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn a_password_keeps_its_bytes() {
         assert_eq!(decode_value("\u{feff} p\u{e4}ss \r\n".as_bytes()), Ok(" p\u{e4}ss "));
         assert_eq!(decode_value(b"one\ntwo\n\n"), Ok("one\ntwo"));
-        assert_eq!(decode(b"a\nb\xfc"), Err(NotText::Other { line: 2, byte: 0xfc }));
-        assert_eq!(decode(b"\xff\xfea\0"), Err(NotText::Utf16));
-        assert_eq!(decode(b"a\0b\0c\0\n\0"), Err(NotText::Utf16));
-        assert_eq!(decode(b""), Ok(""));
+        for (bytes, line) in [(&b"a\nb\xfc"[..], 2), (b"\xff\xfea\0", 1), (b"a\0b\0", 1)] {
+            assert_eq!(decode_value(bytes), Err(NotText { line }));
+        }
     }
 
     #[test]

@@ -126,5 +126,5 @@ pub fn password(content: &[u8], source: &str) -> Result<Secret, BadSecurity> {
 pub fn token(file: &Path) -> Result<Secret, BadSecurity> {
     let failed = |why: &dyn fmt::Display| BadSecurity(format!("the token in {} cannot be read: {why}", file.display()));
     let content = std::fs::File::open(file).and_then(text::read_file).map_err(|why| failed(&why))?;
-    Ok(Secret::new(text::decode(&content).map_err(|why| failed(&why))?.trim()))
+    Ok(Secret::new(text::decode_value(&content).map_err(|why| failed(&why))?.trim()))
 }

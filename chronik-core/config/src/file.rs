@@ -1,8 +1,8 @@
-//! Reads a configuration file: TOML in UTF-8.
+//! Reads a configuration file in TOML.
 //!
-//! Users save files in other encodings, paste characters that look similar, and pass their existing
-//! `server.properties` or JAAS file. Such a file is refused with the cause and a remedy. If some lines are not valid TOML, the other
-//! lines are still checked, so that all problems are reported together. The file is refused in any case.
+//! Users paste characters that look similar, and pass their existing `server.properties` or JAAS file. Such a file is refused
+//! with the cause and a remedy. If some lines are not valid TOML, the other lines are still checked, so that all problems are
+//! reported together. The file is refused in any case.
 
 use super::kafka_names;
 use super::problem::Problem;
@@ -12,6 +12,8 @@ use chronik_core::text::{self, NotText};
 use figment::value::{Dict, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use toml::de::{DeTable, DeValue};
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind;
 
 /// The content of a file.
 #[derive(Debug)]
@@ -21,27 +23,22 @@ pub(super) struct File {
     pub problems: Vec<Problem>,
 }
 
-/// Decodes a file, or explains why it is not UTF-8.
-pub(super) fn decode(name: &str, bytes: Vec<u8>) -> Result<String, Problem> {
-    // Kafka's files may be in Latin-1. They are refused for another reason.
-    let is_of_kafka =
-        |text: &String| kafka_names::of_jaas_file(name, text).is_some() || from_properties(text).is_some();
-    let properties = || properties::decode(&bytes).ok().filter(is_of_kafka);
-    let (what, remedy) = match text::decode(&bytes) {
-        Ok(text) => return Ok(text.to_owned()),
-        Err(NotText::Utf16) => (
-            "is in UTF-16, and a TOML file must be in UTF-8".into(),
-            format!("Save it as UTF-8, as with: iconv -f UTF-16 -t UTF-8 {name} > utf8.toml"),
-        ),
-        Err(NotText::Other { line, byte }) => match properties() {
-            Some(text) => return Ok(text),
-            None => (
-                format!("is not in UTF-8, which a TOML file must be: line {line} has the byte 0x{byte:02X}"),
-                "Save it as UTF-8 in your editor, or with iconv.".into(),
-            ),
-        },
-    };
-    Err(Problem { suggestion: Some(remedy), ..unreadable(name.to_owned(), what) })
+/// Decodes a TOML file. Only comments may have undecodable bytes.
+pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    let file = text::decode(bytes)?;
+    let wrong = tokens(&file.text).find(|(kind, _, token)| *kind != TokenKind::Comment && file.is_undecodable(token));
+    match wrong {
+        Some((_, start, _)) => Err(NotText::after(&file.text.as_bytes()[..start])),
+        None => Ok(file.text.into_owned()),
+    }
+}
+
+/// The tokens of TOML, each with its offset.
+fn tokens(text: &str) -> impl Iterator<Item = (TokenKind, usize, &str)> {
+    Source::new(text).lex().map(|token| {
+        let span = token.span();
+        (token.kind(), span.start(), &text[span.start()..span.end()])
+    })
 }
 
 /// Parses the text of a file.
@@ -84,9 +81,9 @@ pub(super) fn read(name: String, text: &str) -> File {
         let position = format!("{name}:{line}");
         // If a line has a wrong, similar-looking character, that is the cause of all its errors.
         let problem = match text.lines().nth(line - 1).and_then(lookalike) {
-            Some((found, what, instead)) => Problem {
-                suggestion: Some(format!("Type {instead} in its place.")),
-                ..unreadable(position, format!("has {what} (U+{:04X}) where TOML allows none", u32::from(found)))
+            Some(found) => Problem {
+                suggestion: Some("Delete it, or type the plain space, quotation mark, dash or line end.".into()),
+                ..unreadable(position, format!("has {found:?} (U+{:04X}) where TOML allows none", u32::from(found)))
             },
             None => unreadable(position, format!("is not TOML: {}", mistake.message())),
         };
@@ -130,36 +127,10 @@ fn without(text: &str, wrong: &BTreeSet<usize>) -> String {
     rest
 }
 
-/// Finds the first character outside of strings that looks similar to a TOML character. Returns it with its description
-/// and what to type instead.
-fn lookalike(line: &str) -> Option<(char, &'static str, &'static str)> {
-    if line.contains('\r') {
-        return Some(('\r', "a carriage return without a line feed", "an ordinary line end"));
-    }
-    let mut quoted = None;
-    for c in line.chars() {
-        match (quoted, c) {
-            (Some(quote), _) if c == quote => quoted = None,
-            (Some(_), _) => {}
-            (None, '"' | '\'') => quoted = Some(c),
-            (None, '#') => return None,
-            (None, '\u{a0}' | '\u{2007}' | '\u{202f}') => return Some((c, "a no-break space", "an ordinary space")),
-            (None, '\u{2000}'..='\u{200a}' | '\u{205f}' | '\u{3000}') => {
-                return Some((c, "a space of a special width", "an ordinary space"));
-            }
-            (None, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}') => {
-                return Some((c, "an invisible character", "nothing"));
-            }
-            (None, '\u{201c}'..='\u{201f}' | '\u{ab}' | '\u{bb}') => {
-                return Some((c, "a typographic quotation mark", "\""));
-            }
-            (None, '\u{2018}'..='\u{201b}') => return Some((c, "a typographic apostrophe", "'")),
-            (None, '\u{2010}'..='\u{2015}' | '\u{2212}') => return Some((c, "a typographic dash", "-")),
-            (None, '\u{ff1d}') => return Some((c, "a wide equals sign", "=")),
-            (None, _) => {}
-        }
-    }
-    None
+/// The first character that is wrong but may look right: a carriage return, or one beyond ASCII outside of strings and comments.
+fn lookalike(line: &str) -> Option<char> {
+    let mut bare = tokens(line).filter(|(kind, ..)| matches!(kind, TokenKind::Atom | TokenKind::Newline));
+    bare.find_map(|(_, _, token)| token.chars().find(|it| *it == '\r' || !it.is_ascii()))
 }
 
 /// A Kafka `server.properties`.

@@ -63,6 +63,8 @@ pub use console_sso::ConsoleSso;
 pub use consumer_groups::*;
 pub use delegation_tokens::*;
 pub use disks::Disks;
+#[doc(hidden)]
+pub use file::decode as decode_toml;
 pub use group_times::{Bounded, GroupTimes};
 #[doc(hidden)]
 pub use http::{Http, SignatureScheme, Webhook};

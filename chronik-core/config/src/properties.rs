@@ -1,8 +1,6 @@
 //! Java's properties files, as `java.util.Properties` reads them: comments, continued lines and escapes.
-//!
-//! Java takes files for Latin-1. Files in UTF-8 are read as such, too, since most editors write them.
 
-use chronik_core::text::{BadEscape, Escapes, NotText, is_utf16, unescape, without_bom};
+use chronik_core::text::{self, BadEscape, Escapes, NotText, unescape};
 
 /// Java's white space. A line end is none.
 const BLANK: [char; 3] = [' ', '\t', '\x0c'];
@@ -23,20 +21,29 @@ pub struct NotProperties {
     pub why: BadEscape,
 }
 
-/// Decodes a file in UTF-8 or Latin-1.
+/// Decodes a file. Only comments may have undecodable bytes.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
-    if is_utf16(bytes) {
-        return Err(NotText::Utf16);
+    let file = text::decode(bytes)?;
+    match settings(&file.text).into_iter().find(|(_, whole)| file.is_undecodable(whole)) {
+        Some((line, _)) => Err(NotText { line }),
+        None => Ok(file.text.into_owned()),
     }
-    let bytes = without_bom(bytes);
-    let latin_1 = || bytes.iter().copied().map(char::from).collect();
-    Ok(std::str::from_utf8(bytes).map_or_else(|_| latin_1(), str::to_owned))
 }
 
 /// Reads all properties, in the order of the file. Later ones override earlier ones with the same name.
 pub fn parse(text: &str) -> Result<Vec<Property>, NotProperties> {
+    let property = |(line, whole): (usize, String)| {
+        let (name, value) = split(&whole);
+        let plain = |text| unescape(text, Escapes::InProperties).map_err(|why| NotProperties { line, why });
+        Ok(Property { line, name: plain(name)?, value: plain(value)? })
+    };
+    settings(text).into_iter().map(property).collect()
+}
+
+/// The lines that are no comments, with their numbers. Continued lines are joined.
+fn settings(text: &str) -> Vec<(usize, String)> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
-    let mut properties = Vec::new();
+    let mut settings = Vec::new();
     let mut lines = (1..).zip(text.split('\n').map(|line| line.trim_start_matches(BLANK)));
     while let Some((line, first)) = lines.next() {
         if first.is_empty() || first.starts_with(['#', '!']) {
@@ -48,11 +55,9 @@ pub fn parse(text: &str) -> Result<Vec<Property>, NotProperties> {
             let Some((_, next)) = lines.next() else { break };
             whole.push_str(next);
         }
-        let (name, value) = split(&whole);
-        let plain = |text| unescape(text, Escapes::InProperties).map_err(|why| NotProperties { line, why });
-        properties.push(Property { line, name: plain(name)?, value: plain(value)? });
+        settings.push((line, whole));
     }
-    Ok(properties)
+    settings
 }
 
 /// A name ends at the first `=`, `:` or blank that is not escaped.
@@ -99,9 +104,11 @@ mod tests {
     }
 
     #[test]
-    fn files_may_be_in_latin_1_or_utf_8() {
+    fn only_comments_may_have_undecodable_bytes() {
         let expected = [(2, "a".to_owned(), "\u{fc}".to_owned())];
-        assert_eq!(read(b"# f\xfcr\na=\xfc\n"), expected);
+        assert_eq!(read(b"! f\xfcr\na=\xc3\xbc\n"), expected);
+        assert_eq!(decode(b"# f\xfcr\na=\xfc\n"), Err(NotText { line: 2 }));
+        assert_eq!(decode(b"a=b\\\n#\xfc\n"), Err(NotText { line: 1 }), "a continued line is no comment");
         assert_eq!(read("\u{feff}# f\u{fc}r\na=\u{fc}\n".as_bytes()), expected);
         assert_eq!(read("\u{feff}a=\u{fc}".as_bytes())[0].1, "a", "the mark is no part of the name");
     }

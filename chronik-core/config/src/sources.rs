@@ -64,7 +64,9 @@ impl Sources {
         self.layers_over(self.file.as_ref().map(|path| {
             let name = path.display().to_string();
             let text = match std::fs::File::open(path).and_then(chronik_core::text::read_file) {
-                Ok(bytes) => file::decode(&name, bytes),
+                Ok(bytes) => {
+                    file::decode(&bytes).map_err(|why| unreadable(name.clone(), format!("cannot be read: {why}")))
+                }
                 Err(why) => Err(unreadable(name.clone(), format!("cannot be read: {why}"))),
             };
             (name, text)

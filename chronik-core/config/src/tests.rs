@@ -407,21 +407,14 @@ fn error_of(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn files_in_other_encodings_are_refused_with_cause_and_remedy() {
+fn files_in_other_encodings_are_read_or_refused_with_cause_and_remedy() {
     let text = "[node]\nid = 2\n";
     let utf_16 = |order: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(order).collect::<Vec<u8>>();
     let marked = |mark: &[u8], text: &[u8]| [mark, text].concat();
-    for bytes in [
-        marked(b"\xff\xfe", &utf_16(u16::to_le_bytes)),
-        marked(b"\xfe\xff", &utf_16(u16::to_be_bytes)),
-        utf_16(u16::to_le_bytes),
-        utf_16(u16::to_be_bytes),
-    ] {
+    for (mark, bytes) in [(b"\xff\xfe", utf_16(u16::to_le_bytes)), (b"\xfe\xff", utf_16(u16::to_be_bytes))] {
+        assert_eq!(error_of(&marked(mark, &bytes)), "right");
         let reported = error_of(&bytes);
-        assert!(
-            reported.contains("FILE is in UTF-16") && reported.contains("iconv -f UTF-16 -t UTF-8 FILE"),
-            "{reported}"
-        );
+        assert!(reported.contains("FILE cannot be read: line 1 is no text in UTF-8; save the file"), "{reported}");
     }
     assert_eq!(error_of(&marked(b"\xef\xbb\xbf", text.as_bytes())), "right", "a mark before UTF-8");
     assert_eq!(error_of(text.replace('\n', "\r\n").as_bytes()), "right", "lines as Windows ends them");
@@ -430,19 +423,23 @@ fn files_in_other_encodings_are_refused_with_cause_and_remedy() {
         reported.contains("FILE is a properties file of Kafka's") && reported.contains("node.data_dir"),
         "{reported}"
     );
-    let reported = error_of(b"[node]\n# gr\xfc\xdfe\nid = 2\n");
-    assert!(reported.contains("line 2 has the byte 0xFC") && reported.contains("Save it as UTF-8"), "{reported}");
-    for (line, cause, remedy) in [
-        ("id\u{a0}= 2", "a no-break space (U+00A0)", "Type an ordinary space"),
-        ("\u{2003}id = 2", "a space of a special width (U+2003)", "Type an ordinary space"),
-        ("id\u{200b} = 2", "an invisible character (U+200B)", "Type nothing"),
-        ("rack = “a b”", "a typographic quotation mark (U+201C)", "Type \""),
-        ("rack = ‘a’", "a typographic apostrophe (U+2018)", "Type '"),
-        ("id = –2", "a typographic dash (U+2013)", "Type -"),
-        ("id = 2\rrack = 'a'", "a carriage return without a line feed (U+000D)", "Type an ordinary line end"),
+    assert_eq!(error_of(b"[node]\n# gr\xfc\xdfe\nid = 2 # \xfc\n"), "right");
+    for bytes in [&b"[node]\nrack = '# gr\xfc\xdfe'"[..], b"[node]\nrack = '''\n# \xfc'''"] {
+        let reported = error_of(bytes);
+        assert!(reported.contains("FILE cannot be read: line 2 is no text in UTF-8; save the file"), "{reported}");
+    }
+    for (line, cause) in [
+        ("id\u{a0}= 2", r"'\u{a0}' (U+00A0)"),
+        ("\u{2003}id = 2", r"'\u{2003}' (U+2003)"),
+        ("id\u{200b} = 2", r"'\u{200b}' (U+200B)"),
+        ("rack = “a b”", "'“' (U+201C)"),
+        ("rack = ‘a’", "'‘' (U+2018)"),
+        ("id = –2", "'–' (U+2013)"),
+        ("id = 2\rrack = 'a'", r"'\r' (U+000D)"),
     ] {
         let reported = error_of(format!("# “\u{a0}”\n[node]\n{line}\n").as_bytes());
-        assert!(reported.contains(&format!("FILE:3 has {cause}")) && reported.contains(remedy), "{line}: {reported}");
+        assert!(reported.contains(&format!("FILE:3 has {cause}")), "{line}: {reported}");
+        assert!(reported.contains("type the plain space, quotation mark, dash or line end"), "{reported}");
         assert!(reported.contains("has a problem:"), "one cause is reported once: {reported}");
     }
     assert_eq!(

@@ -5,7 +5,6 @@ use std::fmt;
 use std::str::FromStr;
 
 use crate::json::{Value, sort_as_java};
-use crate::md5;
 
 /// An MD5 digest, written as a UUID. Different schemas can have the same one, so a registry must compare their contents.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -33,7 +32,7 @@ impl Guid {
             let lists = ["migrationRules", "domainRules", "encodingRules"].map(|list| rule_set.get(list)?.as_array());
             lists.into_iter().flatten().flatten().for_each(|rule| add_rule(&mut bytes, rule));
         }
-        Self(md5::digest(&bytes))
+        Self(md5::compute(&bytes).0)
     }
 
     pub const fn from_bytes(bytes: [u8; 16]) -> Self {
@@ -120,7 +119,7 @@ mod tests {
     use crate::json::parse;
 
     fn of_bytes(bytes: &str) -> Guid {
-        Guid(md5::digest(bytes.as_bytes()))
+        Guid(md5::compute(bytes).0)
     }
 
     #[test]

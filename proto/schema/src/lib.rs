@@ -7,13 +7,13 @@
 #![forbid(unsafe_code)]
 
 mod avro;
+mod calendar;
 mod error;
 pub mod framing;
 mod guid;
 pub mod json;
 mod json_schema;
 pub mod limits;
-mod md5;
 mod protobuf;
 #[cfg(test)]
 mod round_trips;

@@ -49,8 +49,8 @@ impl Credentials {
                 let unusable = |why: String| OpenError::new(self.key(), format!("{}: {why}", path.display()));
                 let bytes =
                     std::fs::File::open(path).and_then(text::read_file).map_err(|why| unusable(why.to_string()))?;
-                let text = text::decode(&bytes).map_err(|why| unusable(why.to_string()))?;
-                (parse(text).map_err(unusable)?, path.display().to_string())
+                let text = text::decode(&bytes).and_then(|file| file.with_comments(&['#', ';']));
+                (parse(&text.map_err(|why| unusable(why.to_string()))?).map_err(unusable)?, path.display().to_string())
             }
         };
         let setting =

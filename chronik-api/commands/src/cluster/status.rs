@@ -4,6 +4,7 @@ use super::source::LookArgs;
 use crate::output::{Table, print_json};
 use chronik_admin::failure::Failure;
 use chronik_admin::text::or_dash;
+use chronik_core::metadata::image::is_under_replicated;
 use chronik_wire::printable;
 use chronik_wire::status::{Cluster, Member, NotAsked, NotInSync, Peer, Problem, Status};
 use std::io::{self, Write};
@@ -155,15 +156,22 @@ fn older_releases(Status { cluster, upgrade, .. }: &Status) -> Vec<i32> {
     older
 }
 
-fn show_in_sync(Cluster { not_in_sync: behind, partitions, .. }: &Cluster, out: &mut dyn Write) -> io::Result<()> {
+fn show_in_sync(Cluster { not_in_sync, partitions, .. }: &Cluster, out: &mut dyn Write) -> io::Result<()> {
+    let (behind, moving): (Vec<_>, Vec<_>) = not_in_sync
+        .iter()
+        .partition(|it| it.leader.is_none() || is_under_replicated(&it.replicas, &it.adding, &it.in_sync));
+    if !moving.is_empty() {
+        writeln!(out, "Replicas are being added to {} of {partitions} partitions.", moving.len())?;
+    }
     if behind.is_empty() {
-        return writeln!(out, "All replicas of all {partitions} partitions are in sync.");
+        let others = if moving.is_empty() { "" } else { "other " };
+        return writeln!(out, "All {others}replicas of all {partitions} partitions are in sync.");
     }
     writeln!(out, "{} of {partitions} partitions are not fully in sync:\n", behind.len())?;
     let mut table = Table::new(&["TOPIC", "#PARTITION", "LEADER", "REPLICAS", "IN SYNC", "ELIGIBLE"]);
     // Older releases do not say which topics are internal.
     let (internal, own): (Vec<&NotInSync>, Vec<_>) =
-        behind.iter().partition(|it| it.internal.unwrap_or(it.topic.starts_with("__")));
+        behind.into_iter().partition(|it| it.internal.unwrap_or(it.topic.starts_with("__")));
     for it in own.iter().take(SHOWN_MAX) {
         let leader = it.leader.map_or("none".into(), |leader| leader.to_string());
         let [replicas, in_sync, eligible] = [&it.replicas, &it.in_sync, &it.eligible].map(|nodes| joined(nodes, ","));
@@ -231,6 +239,17 @@ mod tests {
             assert!(text.contains(part), "{part:?} in\n{text}");
         }
         assert!(!text.contains("900"), "the lag of a former directory is not shown:\n{text}");
+    }
+
+    #[test]
+    fn a_replica_that_is_being_added_is_not_behind() {
+        let row = |in_sync: &[i32]| json!({ "topic": "t", "leader": 1, "replicas": [1, 2, 3], "adding": [3], "in_sync": in_sync });
+        let text = |rows: &[Value]| shown(show_in_sync, json!({ "partitions": 9, "not_in_sync": rows }));
+        assert_eq!(
+            text(&[row(&[1, 2])]),
+            "Replicas are being added to 1 of 9 partitions.\nAll other replicas of all 9 partitions are in sync.\n"
+        );
+        assert!(text(&[row(&[1, 2]), row(&[1])]).contains("\n1 of 9 partitions are not fully in sync"));
     }
 
     #[test]

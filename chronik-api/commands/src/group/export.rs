@@ -2,12 +2,13 @@
 
 use crate::{ClientArgs, acl};
 use chronik_admin::failure::{self, Failure};
+use chronik_admin::files;
 use chronik_admin::text::counted;
 use chronik_client::offsets::Offsets;
 use chronik_client::{Client, groups};
 use clap::Args;
 use serde_json::json;
-use std::fs::{self, File};
+use std::fs::{self};
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -77,23 +78,8 @@ fn is_standard_output(path: &Path) -> bool {
 
 /// Keeps the earlier file until the new one is complete. A line that is cut off would be read as a lower offset.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
-    let earlier = fs::metadata(path).ok();
-    // A pipe or a device.
-    if earlier.as_ref().is_some_and(|it| !it.is_file()) {
-        return fs::write(path, text);
-    }
-    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let new = target.with_added_extension(format!("{}.new", std::process::id()));
-    let mut file = File::create_new(&new)?;
-    let mut write = || {
-        if let Some(earlier) = &earlier {
-            file.set_permissions(earlier.permissions())?;
-        }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, &target)
-    };
-    write().inspect_err(|_| _ = fs::remove_file(&new))
+    let is_pipe_or_device = fs::metadata(path).is_ok_and(|it| !it.is_file());
+    if is_pipe_or_device { fs::write(path, text) } else { files::replace(path, text.as_bytes(), 0o666) }
 }
 
 #[cfg(test)]
@@ -105,7 +91,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("offsets.csv");
         replace(&path, "a,0,1\n").expect("written");
-        let earlier = File::open(&path).expect("it exists");
+        let earlier = fs::File::open(&path).expect("it exists");
         replace(&path, "a,0,2\n").expect("written");
         assert_eq!(io::read_to_string(earlier).expect("text"), "a,0,1\n");
         assert_eq!(fs::read_to_string(&path).expect("text"), "a,0,2\n");

@@ -117,13 +117,15 @@ fn is_standard_input(path: &Path) -> bool {
 }
 
 fn parse(bytes: &[u8], group: &str) -> Result<(ByPartition, OtherGroups), String> {
-    let text = match chronik_schema::text::from_file(bytes) {
-        Ok(text) if !text.contains('\0') => text,
-        // Topics and numbers are ASCII, so an old encoding matters only in titles and comments.
-        Err(_) if !bytes.contains(&0) => bytes.iter().copied().map(char::from).collect(),
-        _ => return Err("it is no text in UTF-8. Save it as CSV in UTF-8".to_owned()),
-    };
-    let mut content = if text.trim_start().starts_with('{') { from_json(&text)? } else { from_lines(&text)? };
+    let file = text::decode(bytes).map_err(|why| why.to_string())?;
+    let text = &*file.text;
+    let mut content = if text.trim_start().starts_with('{') { from_json(text)? } else { from_lines(text)? };
+    // Topics and numbers are ASCII, and titles and comments may have any byte.
+    let mut groups = content.groups.iter().chain(content.entries.iter().filter_map(|entry| entry.group.as_ref()));
+    if let Some(name) = groups.find(|name| file.is_undecodable(name)) {
+        let before = text.split_once(name).map_or("", |(before, _)| before);
+        return Err(text::NotText::after(before.as_bytes()).to_string());
+    }
     let others = content.keep_group(group)?;
     let mut found: BTreeMap<(String, i32), (i64, String)> = BTreeMap::new();
     for Entry { origin, topic, partition, offset, .. } in content.entries {

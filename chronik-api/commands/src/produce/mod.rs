@@ -26,7 +26,6 @@ use chronik_admin::values;
 use chronik_client::Client;
 use chronik_client::producer::{Acks, Origin, Producer, Unwritten};
 use chronik_core::batch::{Compression, RecordOut};
-use chronik_core::text::is_utf16;
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::Uuid;
 use chronik_wire::schemas::encoder::Edit;
@@ -455,7 +454,8 @@ fn header(text: &str) -> (&[u8], Option<&[u8]>) {
 
 /// Whether the text begins with the byte order mark of UTF-16. Other binary data may begin with the same two bytes.
 fn is_marked_utf16(text: &[u8]) -> bool {
-    matches!(text.trim_ascii_end(), [0xff, 0xfe, rest @ ..] | [0xfe, 0xff, rest @ ..] if is_utf16(rest))
+    let ([0xff, 0xfe, rest @ ..] | [0xfe, 0xff, rest @ ..]) = text.trim_ascii_end() else { return false };
+    rest.iter().filter(|byte| **byte == 0).count() * 3 > rest.len()
 }
 
 fn split_once<'l>(line: &'l [u8], separator: &[u8]) -> Option<(&'l [u8], &'l [u8])> {

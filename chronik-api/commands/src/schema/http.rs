@@ -16,6 +16,7 @@ use chronik_wire::printable;
 use chronik_wire::schemas::{Answer, Deleted, Error, LATEST, Page, Request, Resolved, Schema, code};
 use hyper::Uri;
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rustls::CertificateError;
 use rustls::ClientConfig;
 use rustls::Error::{InvalidCertificate, InvalidMessage, PeerSentOversizedRecord};
@@ -341,10 +342,8 @@ fn route(request: &Request) -> Option<Route> {
 
 /// A part of a path, or the value of a parameter.
 fn escaped(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
+    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 #[cfg(test)]

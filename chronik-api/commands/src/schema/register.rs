@@ -83,14 +83,13 @@ impl FileArgs {
             false => (self.file.display().to_string(), File::open(&self.file).and_then(text::read_file)),
         };
         let failed = |why: &dyn std::fmt::Display| Failure::usage(format!("cannot read the schema in {name}: {why}"));
-        let text =
-            chronik_schema::text::from_file(&content.map_err(|why| failed(&why))?).map_err(|why| failed(&why))?;
+        let content = content.map_err(|why| failed(&why))?;
+        // The registry stores comments, too.
+        let text = text::decode(&content).and_then(|file| file.with_comments(&[])).map_err(|why| failed(&why))?;
+        let text = text.replace("\r\n", "\n");
         // Confluent would take the previous version for an empty text.
         if text.trim().is_empty() {
             return Err(failed(&"it is empty"));
-        }
-        if text::is_utf16(text.as_bytes()) {
-            return Err(failed(&text::NotText::Utf16));
         }
         let format = self.format.or_else(|| guess_format(&self.file, &text)).ok_or_else(|| {
             let invalid = json::parse(&text).err().map(|why| format!(" It is not valid JSON: {why}."));

@@ -5,7 +5,8 @@
 //! reserve is overwritten, and the two files exchange their names. A file system that never overwrites, such as Btrfs,
 //! may refuse that too.
 
-use super::state_files::{replace, sync_directory_of};
+use super::state_files::replace;
+use chronik_admin::files::sync_directory_of;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::fs::{self, File};
 use std::io::{self, Write};

@@ -1,5 +1,6 @@
 //! Writes the small files of the data directory, which [`chronik_replicas::engines::state_files`] lists. Each is replaced as a whole.
 
+use chronik_admin::files::{replace_through, sync_directory_of};
 use chronik_core::problems::{Refused, Remedy};
 use chronik_replicas::engines::state_files::{self, Content, IDENTIFIED_LOGS, StateFiles};
 use chronik_replicas::metadata::settings::absolute;
@@ -23,27 +24,15 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     replace_with_mode(path, content, 0o660)
 }
 
-/// Like [`replace`], with these permissions.
+/// Like [`replace`], with these permissions. It does not keep those of the former file, which may have made that unreadable.
 pub fn replace_with_mode(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    let draft = draft_of(path);
-    // A draft that a crash has left may have other permissions.
-    let _may_be_missing = fs::remove_file(&draft);
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(&draft)?;
-    if let Err(why) = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| fs::rename(&draft, path)) {
-        let _the_first_error_counts = fs::remove_file(&draft);
-        return Err(why);
-    }
-    sync_directory_of(path)
+    replace_through(&draft_of(path), path, content, mode, None)
 }
 
 /// Durable on return.
 pub(crate) fn remove(path: &Path) -> io::Result<()> {
     fs::remove_file(path)?;
     sync_directory_of(path)
-}
-
-pub(super) fn sync_directory_of(path: &Path) -> io::Result<()> {
-    File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 /// Removes the directory of a log that has had files.

@@ -23,7 +23,6 @@ use rustls::pki_types::pem::PemObject;
 use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use x509_parser::prelude::{FromDer, X509Certificate};
@@ -278,27 +277,8 @@ pub(in crate::cli) fn write_secret(path: &Path, text: &str) -> Result<(), Failur
     replace(path, text, SECRET)
 }
 
-/// Replaces a file atomically. The new one has the owner and the permissions of the former one, or `mode` if there was none.
 fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    // A link stays, and the file that it leads to is replaced.
-    let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let mut draft = target.clone().into_os_string();
-    draft.push(".new");
-    let write = || -> io::Result<()> {
-        let _ = fs::remove_file(&draft);
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&draft)?;
-        if let Ok(former) = fs::metadata(&target) {
-            // Only root may give files away. For others, the owner stays the same anyway.
-            let _ = fchown(&file, Some(former.uid()), Some(former.gid()));
-            file.set_permissions(former.permissions())?;
-        }
-        file.write_all(text.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&draft, &target)?;
-        let parent = target.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        fs::File::open(parent)?.sync_all()
-    };
-    write().map_err(cannot("write", path))
+    chronik_admin::files::replace(path, text.as_bytes(), mode).map_err(cannot("write", path))
 }
 
 #[cfg(test)]

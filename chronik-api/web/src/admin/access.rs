@@ -142,7 +142,7 @@ fn is_in(file: &Option<PathBuf>, token: Option<&str>) -> bool {
 fn tokens(path: &Path) -> Result<Vec<String>, TokenError> {
     let unreadable = |source| TokenError::Unreadable { path: path.into(), source };
     let content = std::fs::File::open(path).and_then(chronik_core::text::read_file).map_err(unreadable)?;
-    let text = chronik_core::text::decode(&content).map_err(|why| unreadable(io::Error::other(why)))?;
+    let text = chronik_core::text::decode_value(&content).map_err(|why| unreadable(io::Error::other(why)))?;
     let tokens: Vec<String> = text.lines().map(str::trim).filter(|line| !line.is_empty()).map(str::to_owned).collect();
     match tokens.iter().map(String::len).min() {
         None => Err(TokenError::Empty { path: path.into() }),

@@ -31,7 +31,11 @@ pub struct Builder {
 
 /// Appends a zigzag-coded integer.
 pub fn put_varint(out: &mut impl BufMut, value: i64) {
-    let mut raw = ((value << 1) ^ (value >> 63)) as u64;
+    put_unsigned_varint(out, ((value << 1) ^ (value >> 63)) as u64);
+}
+
+/// Appends an integer with 7 bits in each byte.
+pub fn put_unsigned_varint(out: &mut impl BufMut, mut raw: u64) {
     while raw >= 0x80 {
         out.put_u8(raw as u8 | 0x80);
         raw >>= 7;

@@ -16,9 +16,9 @@ mod records;
 mod stream;
 mod validate;
 
-pub use build::{Builder, RecordOut, put_varint, renumber};
+pub use build::{Builder, RecordOut, put_unsigned_varint, put_varint, renumber};
 pub use marker::EndMarker;
-pub use records::{NotARecord, Record, RecordHeader, Records};
+pub use records::{NotARecord, Record, RecordHeader, Records, unsigned_varint};
 pub use stream::{RecordHead, StreamError, read_records};
 pub use validate::{Checked, CheckedBatch, Rejection, Rules, TimestampType, Validation, check, check_records};
 

@@ -70,17 +70,21 @@ pub(super) fn signed64(raw: u64) -> i64 {
 }
 
 /// Reads a varint of at most `bits` bits, 7 per byte, without decoding the zigzag. Bits beyond the type's width are
-/// lost.
-pub(super) fn varint<E: From<NotARecord>>(bits: u32, mut byte: impl FnMut() -> Result<u8, E>) -> Result<u64, E> {
+/// lost. `None` if it has more bytes.
+pub fn unsigned_varint<E>(bits: u32, mut byte: impl FnMut() -> Result<u8, E>) -> Result<Option<u64>, E> {
     let mut raw = 0u64;
     for shift in (0..bits).step_by(7) {
         let byte = byte()?;
         raw |= u64::from(byte & 0x7f) << shift;
         if byte < 0x80 {
-            return Ok(raw);
+            return Ok(Some(raw));
         }
     }
-    Err(NotARecord::LongVarint.into())
+    Ok(None)
+}
+
+pub(super) fn varint<E: From<NotARecord>>(bits: u32, byte: impl FnMut() -> Result<u8, E>) -> Result<u64, E> {
+    unsigned_varint(bits, byte)?.ok_or_else(|| NotARecord::LongVarint.into())
 }
 
 /// Reads varint-coded fields from the front of a slice.

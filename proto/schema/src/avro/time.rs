@@ -1,9 +1,6 @@
 //! Dates, times of day and timestamps as text of ISO 8601, for the years 1 to 9999.
 
-const DAY_SECONDS: i64 = 86_400;
-
-/// The days from 0001-01-01 to 1970-01-01.
-const EPOCH_DAYS: i64 = 719_162;
+use crate::calendar::{self, DAY_SECONDS, date};
 
 #[derive(Clone, Copy)]
 pub struct Time {
@@ -71,32 +68,14 @@ impl Time {
     }
 }
 
-/// The days from 1970-01-01 to the first day of a month. Month 13 is the end of the year.
-fn first_of(year: i64, month: i64) -> i64 {
-    const BEFORE: [i64; 13] = [0, 31, 59, 90, 120, 151, 181, 212, 243, 273, 304, 334, 365];
-    let leap_years = |until: i64| until / 4 - until / 100 + until / 400;
-    (year - 1) * 365 + leap_years(if month > 2 { year } else { year - 1 }) + BEFORE[month as usize - 1] - EPOCH_DAYS
-}
-
-fn date(days: i64) -> Option<String> {
-    if !(first_of(1, 1)..first_of(9999, 13)).contains(&days) {
-        return None;
-    }
-    // No year is shorter, so the estimate is not too low.
-    let year = (1..=(days + EPOCH_DAYS) / 365 + 1).rev().find(|&year| first_of(year, 1) <= days)?;
-    let month = (1..=12).rev().find(|&month| first_of(year, month) <= days)?;
-    Some(format!("{year:04}-{month:02}-{:02}", days - first_of(year, month) + 1))
-}
-
 /// What is left of a text.
 struct Text<'a>(&'a str);
 
 impl Text<'_> {
     fn date(&mut self) -> Option<i64> {
         let year = self.number(4, 9999).filter(|&year| year > 0 && self.takes(&['-']))?;
-        let month = self.number(2, 12).filter(|&month| month > 0 && self.takes(&['-']))?;
-        let first = first_of(year, month);
-        Some(first + self.number(2, first_of(year, month + 1) - first).filter(|&day| day > 0)? - 1)
+        let month = self.number(2, 12).filter(|_| self.takes(&['-']))?;
+        calendar::days(year, month, self.number(2, 31)?)
     }
 
     /// In seconds.

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use super::file::json_name;
 use super::types::{Kind, MessageType, Scalar, WellKnown};
+use crate::calendar::{self, DAY_SECONDS};
 
 /// The key for the bytes of an `Any` that cannot be decoded, because the schema does not have its type or the bytes do not
 /// fit it. The JSON mapping has no form for that.
@@ -15,7 +16,6 @@ const TIMESTAMP_SECONDS: std::ops::RangeInclusive<i64> = -62_135_596_800..=253_4
 /// 10,000 years.
 const DURATION_SECONDS_MAX: u64 = 315_576_000_000;
 const NANOS_MAX: u32 = 999_999_999;
-const DAY_SECONDS: i64 = 86_400;
 
 /// A reference can declare a message of the same name, so the fields must match too.
 pub fn of(message: &MessageType) -> Option<WellKnown> {
@@ -49,24 +49,9 @@ pub fn timestamp(seconds: i64, nanos: i32) -> Option<String> {
     let nanos =
         u32::try_from(nanos).ok().filter(|nanos| *nanos <= NANOS_MAX && TIMESTAMP_SECONDS.contains(&seconds))?;
     let (days, time) = (seconds.div_euclid(DAY_SECONDS), seconds.rem_euclid(DAY_SECONDS));
-    // 400 years have 146,097 days, so this is the year or the one after it.
-    let mut year = 1971 + (days * 400).div_euclid(146_097);
-    while first_day(year, 1) > days {
-        year -= 1;
-    }
-    let month = (1..=12).rfind(|month| first_day(year, *month) <= days)?;
-    let day = 1 + days - first_day(year, month);
-    let mut text = format!("{year:04}-{month:02}-{day:02}T{:02}:{:02}:{:02}", time / 3600, time / 60 % 60, time % 60);
+    let mut text = format!("{}T{:02}:{:02}:{:02}", calendar::date(days)?, time / 3600, time / 60 % 60, time % 60);
     write_fraction(nanos, &mut text);
     Some(text + "Z")
-}
-
-/// The days from 1970-01-01 to the first of a month. The month 13 is the January after the year.
-fn first_day(year: i64, month: i64) -> i64 {
-    // In a year that begins with March, the leap day is the last.
-    let (year, month) = if month <= 2 { (year - 1, month + 9) } else { (year, month - 3) };
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    365 * year + leap_days + (153 * month + 2) / 5 - 719_468
 }
 
 pub fn parse_timestamp(text: &str) -> Option<(i64, i32)> {
@@ -83,10 +68,8 @@ pub fn parse_timestamp(text: &str) -> Option<(i64, i32)> {
         }
         _ => return None,
     };
-    let days = first_day(year, month) + day - 1;
-    let seconds = days * DAY_SECONDS + hour * 3600 + minute * 60 + second - offset;
-    let is_date = month >= 1 && day >= 1 && days < first_day(year, month + 1);
-    (is_date && TIMESTAMP_SECONDS.contains(&seconds)).then_some((seconds, nanos))
+    let seconds = calendar::days(year, month, day)? * DAY_SECONDS + hour * 3600 + minute * 60 + second - offset;
+    TIMESTAMP_SECONDS.contains(&seconds).then_some((seconds, nanos))
 }
 
 /// Numbers between separators, each with its count of digits and its maximum.

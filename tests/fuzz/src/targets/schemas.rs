@@ -8,7 +8,7 @@ mod examples;
 
 use crate::target::{Seen, Target, about};
 use chronik_schema::framing::{self, Framed};
-use chronik_schema::{Format, Guid, Numbers, RecordError, Schema, SchemaError, Source, json, limits, text};
+use chronik_schema::{Format, Guid, Numbers, RecordError, Schema, SchemaError, Source, json, limits};
 use examples::Examples;
 
 const TEXTS: u8 = 0;
@@ -202,7 +202,7 @@ impl Target for Ids {
         };
         assert_eq!([&framed.id.prefix(), framed.payload_in(&mut Vec::new())].concat(), rest);
 
-        let file = text::from_file(framed.body).ok();
+        let file = chronik_core::text::decode(framed.body).and_then(|file| file.with_comments(&[])).ok();
         let guid = file.as_ref().and_then(|file| file.parse::<Guid>().ok());
         assert!(guid.is_none_or(|guid| guid.to_string().parse() == Ok(guid)));
         let value = file.as_ref().map(|file| json::parse(file).map_err(|error| kind_of(&error.cause)));

@@ -47,6 +47,8 @@ fn files_of_editors_and_spreadsheets_give_the_same_offsets() {
         assert_eq!(parse(&Vec::from_iter(utf16), "g"), wanted(), "{text} in UTF-16");
     }
     assert_eq!(parse(b"# M\xe4rz\na.b,0,1200\nc,11,9007199254740993", "g"), wanted());
+    let refused = parse(b"g,a,0,1\nb\xe4r,a,0,2", "b\u{e4}r").expect_err("the name is not known");
+    assert_eq!(refused, "line 2 is no text in UTF-8; save the file as UTF-8");
 }
 
 #[test]

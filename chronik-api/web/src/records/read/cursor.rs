@@ -9,7 +9,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use chronik_client::EARLIEST;
-use chronik_core::batch::put_varint;
+use chronik_core::batch::{put_varint, unsigned_varint};
 use chronik_core::ids::TopicId;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -112,19 +112,11 @@ impl fmt::Display for Cursor {
 
 /// Reads what [`put_varint`] writes. Refuses a negative number.
 pub(super) fn read_length(input: &mut impl Read) -> io::Result<i64> {
-    let mut zigzag = 0_u64;
-    for shift in (0..64).step_by(7) {
-        let mut byte = [0];
-        input.read_exact(&mut byte)?;
-        zigzag |= u64::from(byte[0] & 0x7f) << shift;
-        if zigzag & 1 == 1 {
-            break;
-        }
-        if byte[0] < 0x80 {
-            return Ok((zigzag >> 1) as i64);
-        }
+    let mut byte = [0];
+    match unsigned_varint(64, || input.read_exact(&mut byte).map(|()| byte[0]))? {
+        Some(zigzag) if zigzag & 1 == 0 => Ok((zigzag >> 1) as i64),
+        _ => Err(io::Error::new(ErrorKind::InvalidData, "a length is negative or too long")),
     }
-    Err(io::Error::new(ErrorKind::InvalidData, "a length is negative or too long"))
 }
 
 #[cfg(test)]

@@ -224,7 +224,7 @@ async fn phases(
     }
     let is_clean =
         matches!(failure, None | Some(ServeError::IgnoredAcls(_))) && bound.runtime.tasks().fatal().is_none();
-    opened.running.broker.partitions.end_fetch_waits();
+    opened.running.broker.replicas.partitions.end_fetch_waits();
     serving.close(config, &mut bound).await;
     if let Err(why) = opened.close(is_clean).await {
         // A failed disk also fails the closing.

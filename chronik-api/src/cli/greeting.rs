@@ -61,7 +61,7 @@ fn greeting(config: &Config, up: &Up) -> String {
         }
         Engine::Memory => line("data", "in memory, gone when this process ends".to_owned()),
     }
-    let (stored, plugins) = (up.engines.default_stored(), config.storage.configured_plugins());
+    let (stored, plugins) = (up.engines.registry.default_stored(), config.storage.configured_plugins());
     let kept = stored.survives.in_words();
     let library = plugins.iter().find(|plugin| plugin.engine == config.storage.engine);
     match library.and_then(|plugin| plugin.options.path.as_ref()) {
@@ -69,7 +69,7 @@ fn greeting(config: &Config, up: &Up) -> String {
         None => line("engine", format!("{} (what it keeps {kept})", stored.engine)),
     }
     if !plugins.is_empty() {
-        let others = up.engines.names().split_off(1);
+        let others = up.engines.registry.names().split_off(1);
         line("engines", format!("topics may also choose {} (chronik.storage)", others.join(", ")));
     }
     let meaning = match (config.topics.durability, &config.storage.engine) {

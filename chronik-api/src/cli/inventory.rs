@@ -104,6 +104,7 @@ async fn image(config: &Config) -> Result<Option<Arc<Image>>, Box<dyn Error>> {
     let defaults = metadata::settings::cluster_defaults(config, &engines);
     let authorization = config.authorization.clone();
     let options = metadata::Options { authorization, ..metadata::Options::new(NodeId(config.node.id), defaults) };
-    let log = MetadataLog::open(engines.for_metadata().clone(), options, Runtime::tokio(Clock::start())?).await?;
+    let log =
+        MetadataLog::open(engines.registry.for_metadata().clone(), options, Runtime::tokio(Clock::start())?).await?;
     Ok(Some(log.image()))
 }

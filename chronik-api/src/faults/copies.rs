@@ -187,7 +187,9 @@ impl Copies {
     async fn run(self: Arc<Self>, start: Start) {
         let Start { id, mut config, ports, mut registry_ports, idle, started, _slot } = start;
         // With checkpoints, the copy need not read its logs. Without one, its start only takes longer.
-        for partition in self.original.partitions.all().iter().filter(|it| it.uncheckpointed_bytes() > 0) {
+        for partition in
+            self.original.replicas.partitions.all().iter().filter(|it| it.checkpointer.uncheckpointed_bytes() > 0)
+        {
             let _ = partition.save_checkpoint().await;
         }
         let shared = Shared { engine: Arc::new(self.shared.engine.copy()), ..self.shared.clone() };
@@ -258,9 +260,9 @@ async fn without_clients(broker: &OnceLock<Arc<Broker>>, idle: Duration) {
     let (mut since, mut accepted) = (Instant::now(), 0);
     loop {
         tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
-        let Some(Broker { metrics, schemas, .. }) = broker.get().map(|broker| &**broker) else { continue };
+        let Some(Broker { metrics, coordinators, .. }) = broker.get().map(|broker| &**broker) else { continue };
         // A request to the registry counts like a new connection.
-        let visits = metrics.connections_accepted.get() + schemas.sample().requests;
+        let visits = metrics.connections_accepted.get() + coordinators.schemas.sample().requests;
         let accepted_before = std::mem::replace(&mut accepted, visits);
         if metrics.connections.get() > 0 || accepted != accepted_before {
             since = Instant::now();
@@ -273,7 +275,7 @@ async fn without_clients(broker: &OnceLock<Arc<Broker>>, idle: Duration) {
 /// The members of the original's groups never connect to the copy. Its own consumers would wait for their sessions to end.
 async fn remove_members(broker: &Broker) {
     let until = Instant::now() + LOADING_MAX;
-    for shard in broker.groups.shards() {
+    for shard in broker.coordinators.groups.shards() {
         while !shard.is_loaded() && Instant::now() < until {
             // The tasks that load are ready to run, and mostly need less than a tick of the timer.
             tokio::task::yield_now().await;

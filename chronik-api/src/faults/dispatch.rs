@@ -105,7 +105,7 @@ impl WithFaults {
             (api.describe)(Reading { header: &header, image: &broker.metadata.image() }, body, &mut subject)?;
         }
         let group = subject.groups.first().map(String::as_str);
-        subject.member.take_if(|member| effects::group_of(broker, group, member).is_none());
+        subject.member.take_if(|member| effects::group_of(&broker.coordinators, group, member).is_none());
         Some((header, subject))
     }
 
@@ -183,7 +183,7 @@ impl WithFaults {
             }
             Effect::Expire(_) => {
                 if let Some((group, member)) = subject.groups.first().zip(subject.member.clone()) {
-                    effects::expire(self.control.broker(), group, vec![member]);
+                    effects::expire(&self.control.broker().coordinators, group, vec![member]);
                 }
                 self.pass(frame, &subject)
             }

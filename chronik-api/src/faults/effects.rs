@@ -9,6 +9,7 @@ use chronik_core::metadata::controller;
 use chronik_core::metadata::group_config::GroupType;
 use chronik_core::metadata::leader_racks::LEADER_RACKS;
 use chronik_kafka::broker::Broker;
+use chronik_kafka::broker::BrokerCoordinators;
 use chronik_node::cluster::node_requests::NodeRequests;
 use chronik_proto_kafka::api::alter_partition_reassignments::*;
 use chronik_proto_kafka::api::elect_leaders::{ElectLeadersRequest, TopicPartitions};
@@ -21,25 +22,27 @@ use std::time::Duration;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The group with this member: the named one, or any that this broker coordinates.
-pub fn group_of(broker: &Broker, named: Option<&str>, member: &str) -> Option<String> {
+pub fn group_of(coordinators: &BrokerCoordinators, named: Option<&str>, member: &str) -> Option<String> {
     let has = |group: &Group<_>| group.member_ids().any(|id| id == member);
     match named {
-        Some(id) => broker.groups.find(id).ok()?.read(|all| all.group(id).is_some_and(has)).then(|| id.to_owned()),
-        None => broker.groups.shards().iter().find_map(|shard| {
+        Some(id) => {
+            coordinators.groups.find(id).ok()?.read(|all| all.group(id).is_some_and(has)).then(|| id.to_owned())
+        }
+        None => coordinators.groups.shards().iter().find_map(|shard| {
             shard.read(|all| all.groups().find(|(_, group)| has(group)).map(|(id, _)| id.to_owned()))
         }),
     }
 }
 
 /// The type of a group, which is `None` for a classic one. Unknown if it has no members here, since it may then get another.
-pub fn type_of(broker: &Broker, id: &str) -> Option<Option<GroupType>> {
-    let shard = broker.groups.find(id).ok()?;
+pub fn type_of(coordinators: &BrokerCoordinators, id: &str) -> Option<Option<GroupType>> {
+    let shard = coordinators.groups.find(id).ok()?;
     shard.read(|all| all.group(id).filter(|group| group.member_ids().next().is_some()).map(|group| group.group_type()))
 }
 
 /// Removes members from their group, without telling them.
-pub fn expire(broker: &Broker, group: &str, members: Vec<String>) {
-    if let Ok(shard) = broker.groups.find(group) {
+pub fn expire(coordinators: &BrokerCoordinators, group: &str, members: Vec<String>) {
+    if let Ok(shard) = coordinators.groups.find(group) {
         shard.if_loaded(|coordinator, now| coordinator.expel(now, group, members));
     }
 }
@@ -53,7 +56,7 @@ pub fn expire_all(broker: &Broker, shard: &GroupShard) {
             .collect()
     });
     for (group, members) in groups.into_iter().filter(|(_, members)| !members.is_empty()) {
-        expire(broker, &group, members);
+        expire(&broker.coordinators, &group, members);
     }
 }
 

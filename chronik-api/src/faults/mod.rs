@@ -84,7 +84,7 @@ impl Control {
         let wanted: Wanted = serde_json::from_slice(text).map_err(|why| Refusal::Invalid(format!("no rule: {why}")))?;
         let mut rule = wanted.checked().map_err(Refusal::Invalid)?;
         if let Some(group) = &rule.wanted.group
-            && let Some(kind) = effects::type_of(self.broker(), group)
+            && let Some(kind) = effects::type_of(&self.broker().coordinators, group)
         {
             rule.check_group(group, kind).map_err(Refusal::Invalid)?;
         }
@@ -94,7 +94,7 @@ impl Control {
         let mut rules = self.rules();
         rules.check_room().map_err(Refusal::Impossible)?;
         if let Effect::Expire(Member::Named(member)) = &rule.effect {
-            let group = effects::group_of(self.broker(), rule.wanted.group.as_deref(), member).ok_or_else(|| {
+            let group = effects::group_of(&self.broker().coordinators, rule.wanted.group.as_deref(), member).ok_or_else(|| {
                 Refusal::NotFound(format!(
                     "no group that this broker coordinates has the member {member:?}. `chronik group describe` shows the \
                      members; \"expire_member\": true takes the next one that sends a request"
@@ -102,7 +102,7 @@ impl Control {
             })?;
             // A member that hangs sends no request.
             if !rule.waits_for_a_request() {
-                effects::expire(self.broker(), &group, vec![member.clone()]);
+                effects::expire(&self.broker().coordinators, &group, vec![member.clone()]);
                 rule.hits = 1;
             }
         }

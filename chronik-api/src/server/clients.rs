@@ -160,7 +160,7 @@ pub fn accept(
             let session = Session::begin(&broker, &connection).map(Box::new);
             // With SASL, the client's user is not known yet.
             if session.is_none() && identity.method == AuthenticationMethod::Certificate {
-                connection.count_user(&broker.authentication.user_connections, &identity.principal)?;
+                connection.count_user(&broker.security.authentication.user_connections, &identity.principal)?;
             }
             if session.is_none() {
                 connection.activity.set_login(&identity, None, false);

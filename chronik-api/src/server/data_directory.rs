@@ -48,10 +48,10 @@ pub(super) async fn until_failed(broker: Arc<Broker>) -> ServeError {
     let directory = absolute(&config.node.data_dir);
     let (path, first) = (PathBuf::from(&directory), OnceLock::new());
     let pause = config.storage.disk_timeout_ms.duration();
-    let engines = broker.partitions.engines().clone();
+    let engines = broker.replicas.partitions.engines().clone();
     let reserved_bytes = config.storage.segment.free_bytes_min.as_u64();
     let recorded_test = move || engines.test_data_directory(reserved_bytes, || test(&path, &first));
-    let why = data_directory::watch(broker.partitions.clone(), pause, Arc::new(recorded_test)).await;
+    let why = data_directory::watch(broker.replicas.partitions.clone(), pause, Arc::new(recorded_test)).await;
     let why = format!("its data directory {directory} cannot be written: {why}");
     ServeError::DataDirectory(Refused::new(why, [Remedy::MountDataDirectory]))
 }

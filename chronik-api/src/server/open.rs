@@ -160,7 +160,7 @@ pub async fn open(
         membership = Some(Membership { cluster, links, watching });
     }
     let running = begun.finish().await;
-    running.broker.authentication.accept_tickets(kerberos_listeners);
+    running.broker.security.authentication.accept_tickets(kerberos_listeners);
     Ok(Some(Opened { running, admission, membership }))
 }
 
@@ -174,8 +174,8 @@ async fn open_engines(
     let disks = chronik_node::assemble::disks::setup(config).map_err(ServeError::Disks)?;
     // The engine refuses a directory that another process uses.
     if let Some(state_files) = state_files.as_ref().filter(|_| !chronik_node::assemble::is_in_use(config)) {
-        chronik_replicas::engines::state_files::check_formats(state_files).map_err(StartError::StateFiles)?;
-        state_files.remove_emptied_logs().map_err(StartError::StateFiles)?;
+        chronik_replicas::engines::state_files::check_formats(state_files).map_err(StartError::StateFileStore)?;
+        state_files.remove_emptied_logs().map_err(StartError::StateFileStore)?;
     }
     let mut engines = engines::start_all(plugins, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);
@@ -186,9 +186,9 @@ async fn open_engines(
     }
     let growth = growth?;
     if config.has_data_dir() {
-        let files = Arc::new(PinnedFiles::open(&config.node.data_dir).map_err(StartError::StateFiles)?);
+        let files = Arc::new(PinnedFiles::open(&config.node.data_dir).map_err(StartError::StateFileStore)?);
         engines.removed_files = Some(files.clone());
-        engines.state_files = Some(files);
+        engines.state_files.keep_in(files);
     }
     if let Some(disks) = disks {
         chronik_node::assemble::disks::forget_mistaken_disk(config);
@@ -229,7 +229,7 @@ async fn join(
 ) -> Result<Joined, ServeError> {
     let mut options = bound.options.clone();
     if options.bootstrap {
-        let built_in = engines.for_metadata().list().await?;
+        let built_in = engines.registry.for_metadata().list().await?;
         options.has_logs = engines.has_found_logs()
             || built_in.iter().any(|log| log.topic != TopicId::METADATA)
             || chronik_node::assemble::disks::have_logs(config).map_err(StartError::Disks)?;
@@ -256,8 +256,8 @@ async fn open_metadata(
         has_had_logs: directory::has_had_logs(config, engines).await?,
         ..metadata::Options::new(NodeId(config.node.id), defaults)
     };
-    let lacks_space = |partitions| data_directory::lacks_space(config, &**engines.for_metadata(), partitions);
-    let opened = MetadataLog::open(engines.for_metadata().clone(), options, bound.runtime.clone()).await;
+    let lacks_space = |partitions| data_directory::lacks_space(config, &**engines.registry.for_metadata(), partitions);
+    let opened = MetadataLog::open(engines.registry.for_metadata().clone(), options, bound.runtime.clone()).await;
     let metadata = opened.map_err(|why| match why {
         OpenError::NoSuperUser(why) => ServeError::NoSuperUser(why),
         why @ OpenError::Bootstrap(_) => lacks_space(0).unwrap_or_else(|| why.into()),
@@ -299,7 +299,7 @@ impl Opened {
             cluster
         });
         let broker = &self.running.broker;
-        close(&broker.metadata, &broker.partitions, cluster, is_clean).await
+        close(&broker.metadata, &broker.replicas.partitions, cluster, is_clean).await
     }
 }
 

@@ -54,7 +54,7 @@ pub async fn serve(
 ) -> Serving {
     let broker = &opened.running.broker;
     let mut providers = JoinSet::new();
-    for wanted in broker.authentication.take_keys_wanted() {
+    for wanted in broker.security.authentication.take_keys_wanted() {
         providers.spawn(jwks::provide(wanted, broker.runtime.tasks().clone()));
     }
     let membership = opened.membership.as_ref();
@@ -125,7 +125,7 @@ pub async fn serve(
         registry: bound.registry.as_ref().map(|registry| registry.address),
         page_key: monitoring.open_page_key(config),
         changes_need_development: monitoring.changes_need_development(config),
-        engines: broker.partitions.engines().clone(),
+        engines: broker.replicas.partitions.engines().clone(),
         control,
         http_port: bound.http.as_ref().map(|http| http.address.port()),
         console_port: bound.console.as_ref().map(|console| console.address.port()),

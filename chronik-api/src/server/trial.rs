@@ -273,7 +273,7 @@ impl Trial {
             has_had_logs: directory::has_had_logs(config, engines).await?,
             ..metadata::Options::new(NodeId(config.node.id), defaults)
         };
-        let refused = match MetadataLog::open(engines.for_metadata().clone(), options, runtime).await {
+        let refused = match MetadataLog::open(engines.registry.for_metadata().clone(), options, runtime).await {
             Ok(metadata) => {
                 let is_chosen = config.authorization.enabled || self.ignores_acls;
                 if let Err(why) = super::stored_acls::check(is_chosen, &metadata.image()) {

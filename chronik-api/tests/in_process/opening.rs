@@ -136,7 +136,7 @@ async fn a_log_with_an_unknown_engine_is_offline_and_not_created_elsewhere() {
     );
     assert!(message.next().is_none(), "the other one opens");
     assert_eq!(table.offline(), [LogId { partition: 0, ..LOG }], "the log is reported to the controller");
-    assert_eq!(engines.for_metadata().list().await.expect("listed"), [LogId { partition: 1, ..LOG }]);
+    assert_eq!(engines.registry.for_metadata().list().await.expect("listed"), [LogId { partition: 1, ..LOG }]);
     assert!(
         table.delete("cold-store", [LogId { partition: 0, ..LOG }]).await.is_err(),
         "its engine cannot confirm the deletion"

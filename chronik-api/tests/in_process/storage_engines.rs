@@ -82,6 +82,6 @@ async fn logs_in_memory_are_reported_as_lost_at_every_start() {
     follow.begin(&image).await;
     assert_eq!((follow.partitions.len(), follow.partitions.offline()), (2, vec![]), "both logs are created now");
     assert_eq!(follow.open_without_role(&image).await, lost, "logs in memory are lost in any case");
-    assert_eq!(engines.stored("segment").map(|stored| stored.survives()), Some("power-loss"));
+    assert_eq!(engines.registry.stored("segment").map(|stored| stored.survives()), Some("power-loss"));
     follow.partitions.shut_down().await.expect("closed");
 }

@@ -119,12 +119,15 @@ pub fn check<'a>(
 fn own_health(broker: &Broker, readiness: &Readiness) -> NodeHealth {
     let image = broker.metadata.image();
     let others = image.brokers().keys().filter(|node| **node != broker.node);
-    let unchecked = || broker.partitions.unchecked().map(|count| format!("{count} logs are not checked yet"));
+    let unchecked = || broker.replicas.partitions.unchecked().map(|count| format!("{count} logs are not checked yet"));
     NodeHealth {
         applied: image.position().next.0,
         not_ready: readiness.get().err().or_else(unchecked),
-        failed_logs: broker.partitions.offline().len(),
-        unreachable: others.filter(|node| broker.partitions.session(**node).is_none()).map(|node| node.0).collect(),
+        failed_logs: broker.replicas.partitions.offline().len(),
+        unreachable: others
+            .filter(|node| broker.replicas.partitions.session(**node).is_none())
+            .map(|node| node.0)
+            .collect(),
     }
 }
 

@@ -132,7 +132,7 @@ impl Observed {
 
     /// A text for the logs that a broker which serves has yet to open.
     pub fn unchecked_logs(&self) -> Option<String> {
-        let count = self.broker()?.partitions.unchecked()?;
+        let count = self.broker()?.replicas.partitions.unchecked()?;
         Some(format!("{count} partitions are not served until their logs are checked; their clients retry"))
     }
 

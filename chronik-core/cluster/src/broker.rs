@@ -122,7 +122,7 @@ impl ReplicaManager {
     }
 
     fn has_log(&self, log: LogId) -> bool {
-        self.partitions.is_assigned(log) || self.partitions.soft_deleted.contains(log)
+        self.partitions.assignments.contains(log) || self.partitions.soft_deleted.contains(log)
     }
 
     /// Closes the logs of a deleted topic that can be restored.
@@ -170,7 +170,7 @@ impl ReplicaManager {
     /// Deletes the replicas that [`Self::open_without_role`] has opened by older metadata, and that this image no longer gives to
     /// this node. No listener sees the changes in between.
     async fn delete_former(&self, image: &Image) {
-        for former in self.partitions.assigned(|log| image.replica_of(self.node, log).is_none()) {
+        for former in self.partitions.assignments.filter(|log| image.replica_of(self.node, log).is_none()) {
             self.delete_logs(&former.storage, vec![former.id]).await;
             if image.topic(&former.topic).is_none() {
                 self.metrics.forget_topic(&former.topic);
@@ -193,17 +193,17 @@ impl ReplicaManager {
         let all = self.assignments(image, image.topics().chain(image.soft_deleted_topics()));
         let all: Vec<_> = all.into_iter().map(without_role).collect();
         let is_volatile = |assignment: &&Assignment| {
-            let stored = self.partitions.engines().stored(&assignment.storage);
+            let stored = self.partitions.engines().registry.stored(&assignment.storage);
             stored.is_some_and(|stored| stored.survives == Survives::Nothing)
         };
         let mut damaged: BTreeSet<_> = all.iter().filter(is_volatile).map(|assignment| assignment.id).collect();
         let engines = self.partitions.engines();
         self.expect_replicas(image).await;
         self.assign(all).await;
-        let mut missing = self.partitions.missing();
-        damaged.extend(self.partitions.damaged());
-        damaged.extend(missing.iter().filter(|log| engines.is_given_up(**log)));
-        for log in engines.doubted().into_iter().filter(|log| is_loss_reported(image, self.node, *log)) {
+        let mut missing = self.partitions.offline.missing();
+        damaged.extend(self.partitions.offline.damaged());
+        damaged.extend(missing.iter().filter(|log| engines.absent.is_given_up(**log)));
+        for log in engines.disks.doubted().into_iter().filter(|log| is_loss_reported(image, self.node, *log)) {
             if !image.replica_of(self.node, log).is_some_and(|state| state.is_only_copy(self.node)) {
                 damaged.insert(log);
             } else if !missing.contains(&log) {
@@ -229,7 +229,7 @@ impl ReplicaManager {
 
     fn set_known_offline(&self, image: &Image) {
         let known = image.broker(self.node).map(|broker| broker.offline.clone());
-        self.partitions.set_known_offline(known.unwrap_or_default());
+        self.partitions.offline.set_known_offline(known.unwrap_or_default());
     }
 
     fn set_throttles(&self, image: &Image) {
@@ -264,8 +264,9 @@ impl ReplicaManager {
 
     /// The maintenance reads the published image, so a visit after the assignment may have come too early.
     fn wake_maintenance(&self, image: &Image, change: &Change) {
-        let wake =
-            |log: LogId| self.partitions.get(log.topic, log.partition).iter().for_each(|it| it.wake_maintenance());
+        let wake = |log: LogId| {
+            self.partitions.get(log.topic, log.partition).iter().for_each(|it| it.listed.wake_maintenance())
+        };
         match *change {
             Change::PartitionAdded { topic, partition }
             | Change::PartitionChanged { topic, partition }
@@ -296,11 +297,11 @@ impl MetadataListener for ReplicaManager {
         self.set_log_format(image);
         self.set_known_offline(image);
         let engines = self.partitions.engines();
-        engines.follow(self.node, image);
+        engines.owner.follow(self.node, image);
         match self.is_alone {
             true => self.expect_replicas(image).await,
             // The controller must know of each loss.
-            false => engines.give_up_only(&self.partitions.missing()),
+            false => engines.absent.give_up_only(&self.partitions.offline.missing()),
         }
         for topic in engines.orders.serve_copies.iter().filter(|topic| image.topic(topic).is_none()) {
             tracing::warn!("--serve-copy {topic} has no effect: there is no such topic");
@@ -319,7 +320,7 @@ impl MetadataListener for ReplicaManager {
     }
 
     async fn applied(&self, image: &Arc<Image>, delta: &Delta) {
-        self.partitions.engines().follow(self.node, image);
+        self.partitions.engines().owner.follow(self.node, image);
         let is_own = |change: &Change| match change {
             Change::BrokerState(node) | Change::BrokerRegistered(node) => *node == self.node,
             _ => false,
@@ -372,7 +373,7 @@ impl MetadataListener for ReplicaManager {
         self.partitions.assign_soon(changed.into_iter().filter_map(|log| {
             let topic = image.topic_by_id(log.topic)?;
             let assignment = self.assignment(image, topic, log.partition)?;
-            if !self.partitions.is_assigned(log) {
+            if !self.partitions.assignments.contains(log) {
                 Rules::of(image, log)
                     .into_iter()
                     .for_each(|rules| self.partitions.set_first_limits(log, rules.limits()));

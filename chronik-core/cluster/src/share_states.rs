@@ -70,7 +70,7 @@ impl ShareStates {
             ("segment.bytes", share.state_segment_bytes.as_u64().to_string()),
         ];
         // If a first start offset were lost, `latest` would be applied again, and records would be skipped.
-        let stored = partitions.engines().stored(config.storage.engine_of_internal_topics().word());
+        let stored = partitions.engines().registry.stored(config.storage.engine_of_internal_topics().word());
         if stored.is_some_and(|stored| stored.survives == Survives::PowerLoss) {
             configs.push(("chronik.durability", "fsync".to_owned()));
         }

@@ -11,7 +11,7 @@ pub fn operations(call: &Call, resource: Resource<'_>, requested: bool) -> i32 {
     if !requested {
         return NOT_REQUESTED;
     }
-    let authorized = call.broker.authorizer.authorized(&call.context, resource);
+    let authorized = call.broker.security.authorizer.authorized(&call.context, resource);
     let of_kind = resource.kind().operations().iter().filter(|operation| authorized.contains(**operation));
     of_kind.fold(0, |bits, operation| bits | 1 << operation.number())
 }

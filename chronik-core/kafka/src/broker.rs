@@ -45,36 +45,24 @@ use tokio::sync::Semaphore;
 /// than the time that a forwarded request may take.
 const APPLIED_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The state that all request handlers share.
+/// The state that all request handlers share. It has no lock: each part guards its own state.
 pub struct Broker {
     pub config: Config,
     pub node: NodeId,
     pub runtime: Runtime,
     pub metadata: MetadataLog,
-    pub partitions: Arc<PartitionTable>,
-    pub compactions: Arc<Compactions>,
-    pub remote: Arc<Remote>,
-    pub producer_ids: ProducerIds,
-    pub first_batches: FirstBatches,
+    pub replicas: BrokerReplicas,
+    pub coordinators: BrokerCoordinators,
+    pub security: BrokerSecurity,
+    pub(crate) first_batches: FirstBatches,
     /// From when topics that only count invalid records ask the registry's leader again.
-    pub counting_asks: NotBefore,
-    /// Batches do not wait for these engines.
-    pub hung_engines: HungEngines,
+    pub(crate) counting_asks: NotBefore,
     pub creation: TopicCreator,
-    pub groups: Arc<Groups>,
-    pub transactions: Arc<Transactions>,
-    pub commit_hold: CommitHold,
+    pub(crate) commit_hold: CommitHold,
     pub operations: Operations,
     pub connections: Arc<Connections>,
-    pub share_states: Arc<ShareStates>,
-    pub shares: Arc<Shares>,
-    pub schemas: Arc<Registry>,
-    pub sessions: Arc<FetchSessions>,
+    pub(crate) sessions: Arc<FetchSessions>,
     pub metrics: Arc<Metrics>,
-    pub authorizer: Box<dyn Authorizer>,
-    pub audit: Arc<dyn AuditLog>,
-    pub quotas: Arc<Quotas>,
-    pub authentication: Arc<Authentication>,
     /// The additional parts of a broker in a cluster.
     pub cluster: Option<ClusterHandles>,
     /// `None` for a single broker.
@@ -83,11 +71,38 @@ pub struct Broker {
     pub answer_memory: MemoryBudget,
     pub callers: Callers,
     /// Permits for long computations: one per processor, since file reads need the same threads.
-    pub computations: Arc<Semaphore>,
+    pub(crate) computations: Arc<Semaphore>,
     /// True while the listeners must close all connections: see [`chronik_core::outlier::release`].
     pub turns_away: watch::Receiver<bool>,
+}
+
+/// The replicas of this broker, and the work on their logs.
+pub struct BrokerReplicas {
+    pub partitions: Arc<PartitionTable>,
+    pub compactions: Arc<Compactions>,
+    pub remote: Arc<Remote>,
     pub repairs: Arc<Repairs>,
     pub disks: Arc<chronik_replicas::partitions::disks::Disks>,
+    /// Batches do not wait for these engines.
+    pub(crate) hung_engines: HungEngines,
+}
+
+/// The coordinators of groups and transactions, and the schema registry.
+pub struct BrokerCoordinators {
+    pub groups: Arc<Groups>,
+    pub transactions: Arc<Transactions>,
+    pub share_states: Arc<ShareStates>,
+    pub shares: Arc<Shares>,
+    pub schemas: Arc<Registry>,
+    pub(crate) producer_ids: ProducerIds,
+}
+
+/// Who a client is, what it may do, and the record of what it did.
+pub struct BrokerSecurity {
+    pub authentication: Arc<Authentication>,
+    pub authorizer: Box<dyn Authorizer>,
+    pub(crate) quotas: Arc<Quotas>,
+    pub audit: Arc<dyn AuditLog>,
 }
 
 /// The parts of a broker in a cluster.
@@ -172,40 +187,43 @@ impl Broker {
             delete_retention_ms: config.delete_retention_ms,
             segment_bytes: config.segment_bytes,
             request: config.compact_request,
-            is_supported: self.partitions.engines().replaces_segments(&config.storage),
+            is_supported: self.replicas.partitions.engines().registry.replaces_segments(&config.storage),
         })
     }
 
     /// What only this node can find.
     pub fn findings(&self) -> Findings {
-        let wait = lock(&self.partitions.totals().longest_wait).clone();
+        let wait = lock(&self.replicas.partitions.totals().longest_wait).clone();
         let image = self.metadata.image();
-        let missing =
-            [self.groups.lookup.missing(), self.transactions.lookup.missing(), self.share_states.lookup.missing()];
-        let fault = self.partitions.totals().data_directory.fault();
+        let missing = [
+            self.coordinators.groups.lookup.missing(),
+            self.coordinators.transactions.lookup.missing(),
+            self.coordinators.share_states.lookup.missing(),
+        ];
+        let fault = self.replicas.partitions.totals().data_directory.fault();
         Findings {
             clock: self.runtime.clocks().trouble,
             storage_wait: wait.map(|wait| (wait.storage.clone(), wait.length())),
-            removed: self.partitions.totals().removed.findings(
+            removed: self.replicas.partitions.totals().removed.findings(
                 &image,
-                self.partitions.engines(),
+                self.replicas.partitions.engines(),
                 &self.config.node.data_dir,
             ),
-            quarantine: self.partitions.quarantined_log_reports(&self.config.node.data_dir),
-            diverged: self.partitions.all().iter().filter_map(|it| it.diverged(&image)).collect(),
-            markers: self.transactions.sender.stuck.all(self.runtime.monotonic()),
-            damaged: self.repairs.damaged_logs(),
-            lost: self.partitions.lost_records(self.node, &image),
-            files: self.partitions.engines().damaged_state_files(),
-            queues: self.shares.waiting(None),
+            quarantine: self.replicas.partitions.quarantined_log_reports(&self.config.node.data_dir),
+            diverged: self.replicas.partitions.all().iter().filter_map(|it| it.diverged(&image)).collect(),
+            markers: self.coordinators.transactions.sender.stuck.all(self.runtime.monotonic()),
+            damaged: self.replicas.repairs.damaged_logs(),
+            lost: self.replicas.partitions.lost_records(self.node, &image),
+            files: self.replicas.partitions.engines().state_files.damaged(),
+            queues: self.coordinators.shares.waiting(None),
             tasks: self.runtime.tasks().failing(),
             missing_topics: missing.into_iter().flatten().collect(),
-            aborted: self.partitions.totals().aborted.all(),
+            aborted: self.replicas.partitions.totals().aborted.all(),
             hanging: self.hanging_transactions(&image),
-            missing_states: self.shares.missing_states(),
-            deleted_jobs: self.shares.deleted_jobs(self.runtime.monotonic()),
-            waiting_letters: self.shares.waiting_letters(&self.config.groups.share.dead_letter_prefix),
-            lost_letters: self.shares.lost_letters(self.runtime.monotonic()),
+            missing_states: self.coordinators.shares.missing_states(),
+            deleted_jobs: self.coordinators.shares.deleted_jobs(self.runtime.monotonic()),
+            waiting_letters: self.coordinators.shares.waiting_letters(&self.config.groups.share.dead_letter_prefix),
+            lost_letters: self.coordinators.shares.lost_letters(self.runtime.monotonic()),
             disks: self.disk_facts(),
             data_directory: fault
                 .map(|fault| (chronik_replicas::metadata::settings::absolute(&self.config.node.data_dir), fault)),
@@ -221,7 +239,7 @@ impl Broker {
         let timeout_max = self.config.transactions.max_timeout_ms.duration();
         let horizon = HangingTransaction::horizon(self.runtime.expiry_time_without_holds(), timeout_max);
         let mut hanging = Vec::new();
-        for partition in self.partitions.all() {
+        for partition in self.replicas.partitions.all() {
             if let Some(first) = partition.with_leader(|leader| leader.producers().idle_transaction(horizon)).flatten()
                 && !partition.mirrored().is_some_and(|log| log.is_copy())
             {
@@ -260,35 +278,41 @@ impl Broker {
                 under_replicated: status.leads && facts.is_some_and(|facts| facts.is_under_replicated()),
                 leader_epoch: status.epoch.0,
                 follower_lag: lag.unwrap_or(0),
-                compaction: self.compactions.sample(partition.id(), now),
+                compaction: self.replicas.compactions.sample(partition.id(), now),
             }
         };
-        let totals = self.partitions.totals();
+        let totals = self.replicas.partitions.totals();
         Snapshot {
-            partitions: self.partitions.all().into_iter().map(sample).collect(),
-            groups: self.groups.samples(&image),
+            partitions: self.replicas.partitions.all().into_iter().map(sample).collect(),
+            groups: self.coordinators.groups.samples(&image),
             groups_without_lag: 0,
             connections_by_software: self.connections.by_software(),
-            shares: self.shares.samples(),
+            shares: self.coordinators.shares.samples(),
             share_lags: Default::default(),
-            transactions: self.transactions.sample(),
-            registry: self.schemas.sample(),
-            storage: Some(self.partitions.engines().usage()),
-            soft_deleted_bytes: self.partitions.soft_deleted_bytes().values().flat_map(|topics| topics.values()).sum(),
-            stray_logs: self.partitions.engines().strays().len() as u64,
+            transactions: self.coordinators.transactions.sample(),
+            registry: self.coordinators.schemas.sample(),
+            storage: Some(self.replicas.partitions.engines().usage()),
+            soft_deleted_bytes: self
+                .replicas
+                .partitions
+                .soft_deleted_bytes()
+                .values()
+                .flat_map(|topics| topics.values())
+                .sum(),
+            stray_logs: self.replicas.partitions.engines().owner.strays().len() as u64,
             sending_bytes: totals.sending_bytes(),
             producers_bytes: [totals.producers.bytes() as u64, totals.producers.bytes_max as u64],
-            unmaintained: (totals.failures.lasting(now).len() + self.partitions.future_logs.failed_moves().len())
-                as u64,
+            unmaintained: (totals.failures.lasting(now).len()
+                + self.replicas.partitions.future_logs.failed_moves().len()) as u64,
             findings: self.findings(),
             disks: self.describe_disks(),
-            scrub: self.repairs.sample(self.runtime.wall()),
-            rack_bytes: self.partitions.rack_traffic().samples(),
+            scrub: self.replicas.repairs.sample(self.runtime.wall()),
+            rack_bytes: self.replicas.partitions.rack_traffic().samples(),
             led_outside_racks: image.led_outside_racks(self.node),
             topics_with_empty_racks: image.topics_with_empty_racks().len(),
-            future_logs: self.partitions.future_logs.phases(),
-            remote: self.remote.sample(),
-            throttles: self.partitions.throttling().samples().to_vec(),
+            future_logs: self.replicas.partitions.future_logs.phases(),
+            remote: self.replicas.remote.sample(),
+            throttles: self.replicas.partitions.throttling().samples().to_vec(),
             cluster: None,
             certificates: Vec::new(),
             security_faults: 0,

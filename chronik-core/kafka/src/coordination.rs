@@ -147,14 +147,14 @@ pub(super) fn if_any(
     found: Result<Arc<GroupShard>, ErrorCode>,
 ) -> Result<Option<Arc<GroupShard>>, ErrorCode> {
     match found {
-        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.groups.topic_exists() => Ok(None),
+        Err(ErrorCode::COORDINATOR_NOT_AVAILABLE) if !call.broker.coordinators.groups.topic_exists() => Ok(None),
         found => found.map(Some),
     }
 }
 
 /// The group's coordinator, for callers that have checked the client's rights.
 pub fn loaded(call: &Call, group: &str) -> Result<Arc<GroupShard>, ErrorCode> {
-    let shard = call.broker.groups.find(group)?;
+    let shard = call.broker.coordinators.groups.find(group)?;
     if shard.is_loaded() { Ok(shard) } else { Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS) }
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn with_room(
     let groups_max = call.broker.config.groups.max_groups as usize;
     let count = |shard: &Arc<GroupShard>| shard.read(|coordinator| coordinator.groups_count());
     let exists = shard.read(|coordinator| coordinator.group(group).is_some());
-    if exists || call.broker.groups.shards().iter().map(count).sum::<usize>() < groups_max {
+    if exists || call.broker.coordinators.groups.shards().iter().map(count).sum::<usize>() < groups_max {
         return Ok(shard);
     }
     tracing::warn!(

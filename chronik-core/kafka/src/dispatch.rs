@@ -90,7 +90,7 @@ impl Dispatch for Dispatcher {
             let client = ForwardedClient { principal: principal.clone(), method, address };
             let controller_client = cluster.controller_client.clone();
             let listener = self.connection.listener.config.name.clone();
-            let quotas = self.broker.quotas.of_client(&context);
+            let quotas = self.broker.security.quotas.of_client(&context);
             let pause = move |response: &Bytes| {
                 if let Some(quotas) = quotas {
                     quotas.pause_as_told((api.throttle_time_ms)(response.clone(), api_version));
@@ -106,7 +106,7 @@ impl Dispatch for Dispatcher {
             ))));
         }
         if api_key == ProduceRequest::KEY
-            && let Some(quotas) = self.broker.quotas.of_client(&context)
+            && let Some(quotas) = self.broker.security.quotas.of_client(&context)
         {
             quotas.produced(frame_bytes);
         }

@@ -86,8 +86,9 @@ pub struct PartitionResult {
 }
 
 /// A fetch in progress.
+#[cfg(test)]
 #[derive(Debug)]
-pub struct Fetch {
+struct Fetch {
     /// The session id for the response; zero without a session.
     pub session_id: i32,
     /// The response omits partitions without changes.
@@ -144,11 +145,12 @@ impl FetchSessions {
     }
 
     /// The number of sessions.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.shared().by_id.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -230,7 +232,8 @@ impl FetchSessions {
     }
 
     /// Determines the partitions that a request fetches, for a caller that reads all of them.
-    pub fn begin(&self, request: SessionRequest, now: Timestamp) -> Result<Fetch, SessionError> {
+    #[cfg(test)]
+    fn begin(&self, request: SessionRequest, now: Timestamp) -> Result<Fetch, SessionError> {
         Ok(match self.open(request, now)? {
             Partitions::Named(targets) => Fetch { session_id: NO_SESSION, incremental: false, targets },
             Partitions::InSession(InSession { id, incremental, session, .. }) => {
@@ -242,17 +245,18 @@ impl FetchSessions {
 
     /// Ends a fetch whose response contains no partitions because of a quota. A session that it has created is removed,
     /// since the consumer repeats the whole request. Returns the session id for the response.
-    pub(crate) fn finish_empty(&self, fetch: &Fetch) -> i32 {
-        if fetch.incremental {
-            return fetch.session_id;
+    pub(crate) fn finish_empty(&self, session: &InSession) -> i32 {
+        if session.incremental {
+            return session.id;
         }
-        self.close(fetch.session_id);
+        self.close(session.id);
         NO_SESSION
     }
 
     /// Stores the result of each partition, and returns which of them the response must contain: all in a full fetch,
     /// otherwise those with changes.
-    pub fn finish(&self, fetch: &Fetch, results: impl Iterator<Item = PartitionResult>) -> Vec<bool> {
+    #[cfg(test)]
+    fn finish(&self, fetch: &Fetch, results: impl Iterator<Item = PartitionResult>) -> Vec<bool> {
         let session = self.shared().by_id.get(&fetch.session_id).cloned();
         let mut session = session.as_deref().map(lock);
         let mut has_changed = |target, result: PartitionResult| {

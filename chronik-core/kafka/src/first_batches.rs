@@ -225,7 +225,7 @@ fn is_first_use(broker: &Broker, partition: &Partition, producer: ProducerId) ->
     let is_complete = image
         .partition(log.topic, log.partition)
         .is_some_and(|it| it.unclean_epoch.is_none() && it.uncompared.is_empty() && it.leader_epoch == status.epoch);
-    is_complete && status.log_end == Offset::ZERO && broker.producer_ids.is_newer_than(producer, log.topic)
+    is_complete && status.log_end == Offset::ZERO && broker.coordinators.producer_ids.is_newer_than(producer, log.topic)
 }
 
 /// Records that a batch for this replica was not appended.
@@ -246,7 +246,7 @@ pub(super) fn record_refused_data(broker: &Broker, topic: &TopicRef, data: &Part
     let bytes = data.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
     let Some(header) = Header::parse_beginning(&bytes).ok().filter(Header::is_idempotent) else { return };
     let topic = match (resolve::topic(&broker.metadata.image(), topic), topic) {
-        (Ok(known), _) => match broker.partitions.get(known.id, data.index) {
+        (Ok(known), _) => match broker.replicas.partitions.get(known.id, data.index) {
             Some(partition) => return record_refused(broker, &partition, &header, code),
             None => {
                 // The log may know the producer when it is open.

@@ -17,12 +17,12 @@ pub async fn complete(own: &OwnRequests, groups: &mut Vec<GroupSample>) -> usize
     if broker.cluster.is_none() {
         return 0;
     }
-    *groups = broker.groups.committed();
+    *groups = broker.coordinators.groups.committed();
     let log_of = |it: &PartitionLag| Some(LogId { topic: image.topic(&it.topic)?.id, partition: it.partition });
     let logs: BTreeSet<LogId> = groups.iter().flat_map(|group| &group.partitions).filter_map(log_of).collect();
     let (mut ends, mut by_leader) = (Results::new(), BTreeMap::<NodeId, Vec<LogId>>::new());
     for log in logs {
-        if let Some(replica) = broker.partitions.get(log.topic, log.partition) {
+        if let Some(replica) = broker.replicas.partitions.get(log.topic, log.partition) {
             ends.insert(log, Ok(replica.status().high_watermark.0));
         } else if let Some(leader) = image.partition(log.topic, log.partition).and_then(|it| it.leader) {
             by_leader.entry(leader).or_default().push(log);

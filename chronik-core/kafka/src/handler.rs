@@ -31,7 +31,7 @@ impl Call {
 
     /// The quota for created and deleted partitions. From version `error_since` on, the client knows the error for it.
     pub(crate) fn mutation_quota(&self, error_since: i16) -> Option<MutationQuota> {
-        self.broker.quotas.of_client(&self.context)?.mutations(self.version() >= error_since)
+        self.broker.security.quotas.of_client(&self.context)?.mutations(self.version() >= error_since)
     }
 
     /// Whether the client may carry out an operation that it has requested.
@@ -42,8 +42,8 @@ impl Call {
             resource.kind(),
             self.context.api_key
         );
-        let is_allowed = self.broker.authorizer.allows(&self.context, operation, resource);
-        audited::authorized(&*self.broker.audit, &self.context, operation, resource, is_allowed);
+        let is_allowed = self.broker.security.authorizer.allows(&self.context, operation, resource);
+        audited::authorized(&*self.broker.security.audit, &self.context, operation, resource, is_allowed);
         is_allowed
     }
 
@@ -82,14 +82,14 @@ impl Call {
     /// Whether the client may carry out an operation on any resource of this kind.
     pub fn allows_somewhere(&self, operation: Operation, kind: ResourceKind) -> bool {
         debug_assert!(rights::contains(self.context.api_key, operation, kind));
-        self.broker.authorizer.allows_somewhere(&self.context, operation, kind)
+        self.broker.security.authorizer.allows_somewhere(&self.context, operation, kind)
     }
 
     /// Like [`Call::allows`], without an event in the audit log: for what the client has not named, which the response omits
     /// without the right, and for checks that are repeated.
     pub fn shows(&self, operation: Operation, resource: Resource<'_>) -> bool {
         debug_assert!(rights::contains(self.context.api_key, operation, resource.kind()));
-        self.broker.authorizer.allows(&self.context, operation, resource)
+        self.broker.security.authorizer.allows(&self.context, operation, resource)
     }
 }
 
@@ -184,7 +184,7 @@ where
         .map_err(|malformed| Close(format!("{} version {version}: {malformed}", R::NAME)))?;
     let broker = call.broker.clone();
     let began = Instant::now();
-    let quotas = call.broker.quotas.of_client(&call.context);
+    let quotas = call.broker.security.quotas.of_client(&call.context);
     let mut processing = Processing::begin(quotas.as_ref());
     let encode = move |mut response: R::Response, processing: Duration| -> Encoded {
         if let Some(quotas) = quotas {

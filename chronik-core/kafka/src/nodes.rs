@@ -29,7 +29,7 @@ pub fn is_alive(call: &Call, image: &Image, node: NodeId) -> bool {
 
 /// Whether this is a single broker that lacks the log. Unlike the metadata of a cluster, its own does not show that.
 fn lacks_only_log(call: &Call, log: LogId) -> bool {
-    call.broker.cluster.is_none() && call.broker.partitions.has_no_log(log)
+    call.broker.cluster.is_none() && call.broker.replicas.partitions.has_no_log(log)
 }
 
 /// The state of a partition for clients. If a single broker lacks the log, it is that which a controller would decide.

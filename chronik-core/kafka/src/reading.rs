@@ -1,6 +1,7 @@
 //! Reads batches for responses, from the local log or from the remote tier.
 
 use crate::broker::Broker;
+use crate::broker::BrokerReplicas;
 use crate::handler::Call;
 use crate::resolve;
 use bytes::Bytes;
@@ -37,12 +38,12 @@ pub(super) async fn read_for(
 ) -> ReadResult {
     let broker = &call.broker;
     loop {
-        match partition.source(range.from) {
+        match partition.tier.source(range.from) {
             Source::NotYet => return Ok(None),
             // All clients retry this error, and keep their offsets.
             Source::Remote(head) => {
-                let reader = call.context.connection.cold_reader.get_or_init(|| broker.remote.reads.reader());
-                let read = broker.remote.reads.try_read_for(reader.id, partition, &head, range);
+                let reader = call.context.connection.cold_reader.get_or_init(|| broker.replicas.remote.reads.reader());
+                let read = broker.replicas.remote.reads.try_read_for(reader.id, partition, &head, range);
                 let read = read.or(Err(ErrorCode::KAFKA_STORAGE_ERROR))?;
                 return Ok(read.map(|(chunk, aborted)| (chunk, if read_committed { aborted } else { Vec::new() })));
             }
@@ -64,7 +65,7 @@ pub(super) fn begin_for<'a>(
     read_committed: bool,
 ) -> Begun<'a> {
     let mut waiting = None;
-    if partition.source(range.from) == Source::Local {
+    if partition.tier.source(range.from) == Source::Local {
         let mut pending = partition.read(range);
         match (&mut pending).now_or_never() {
             Some(read) => {
@@ -104,28 +105,28 @@ fn local_result(
         let aborted = read_committed.then(|| partition.aborted_of_read(range.from, chunk.next_offset));
         Ok(Some((chunk, aborted.transpose()?.unwrap_or_default())))
     });
-    if partition.source(range.from) != Source::Local {
+    if partition.tier.source(range.from) != Source::Local {
         return None;
     }
     if let Err(WalError::Io(_)) = read {
-        partition.report_unreadable(range.from);
+        partition.health.report_unreadable(range.from);
     }
     Some(read.map_err(|failure| read_error(broker, partition, failure)))
 }
 
 /// The epochs of the local log, and those of the remote tier if `asked` may end there. `None` while they are being downloaded.
 pub(crate) fn with_uploaded_epochs(
-    broker: &Broker,
+    replicas: &BrokerReplicas,
     partition: &Arc<Partition>,
     asked: LeaderEpoch,
     local: Epochs,
 ) -> Option<Epochs> {
     let is_local = local.starts().first().is_some_and(|(first, _)| *first <= asked);
-    let tier = partition.tier().filter(|tier| tier.has_records() && tier.start < partition.log_state().start);
+    let tier = partition.tier.pointer().filter(|tier| tier.has_records() && tier.start < partition.log_state().start);
     let Some(tier) = tier.filter(|tier| !is_local && (LeaderEpoch(0)..tier.head.last_epoch).contains(&asked)) else {
         return Some(local);
     };
-    match broker.remote.reads.try_manifest(partition, &tier.head) {
+    match replicas.remote.reads.try_manifest(partition, &tier.head) {
         Ok(manifest) => manifest.map(|manifest| manifest.epochs_with(&local)),
         // The local epochs give a later end, so that the consumer keeps its position. It may not need the store.
         Err(_) => Some(local),
@@ -137,7 +138,7 @@ pub(crate) fn with_uploaded_epochs(
 pub(crate) fn end_of_source_epochs(broker: &Broker, partition: &Arc<Partition>, log: MirroredLog) -> Option<Offset> {
     let Some(common) = log.last_common_epoch() else { return Some(Offset(i64::MAX)) };
     let (local, log_end) = partition.with_epochs(|epochs, log_end| (epochs.clone(), log_end));
-    let epochs = with_uploaded_epochs(broker, partition, common, local)?;
+    let epochs = with_uploaded_epochs(&broker.replicas, partition, common, local)?;
     Some(epochs.end_for_client(common, log_end).map_or(log_end, |(_, end)| end))
 }
 

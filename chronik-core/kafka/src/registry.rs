@@ -39,9 +39,9 @@ fn access(broker: &Arc<Broker>, caller: Caller) -> Access {
         api_key: ChronikOperationRequest::KEY,
         version: 0,
     };
-    let is_limited = !broker.authorizer.allows_everything(&context);
+    let is_limited = !broker.security.authorizer.allows_everything(&context);
     let rights = is_limited.then(|| Box::new(Call { broker: broker.clone(), context }) as Box<dyn Rights>);
-    Access { caller, rights, audit: Some(broker.audit.clone()) }
+    Access { caller, rights, audit: Some(broker.security.audit.clone()) }
 }
 
 /// The client of a Kafka request.
@@ -56,7 +56,7 @@ pub fn caller(context: &RequestContext) -> Caller {
 
 /// Answers a request on any node. It waits up to 10 seconds for the registry's leader.
 pub fn ask(broker: &Arc<Broker>, caller: Caller, request: Request) -> BoxFuture<'static, Result<Answer, Error>> {
-    broker.schemas.ask(access(broker, caller), request)
+    broker.coordinators.schemas.ask(access(broker, caller), request)
 }
 
 /// The handler of the operation.
@@ -69,5 +69,5 @@ pub(super) async fn handle(call: Call, Schemas { request, client }: Schemas) -> 
     let principal = Principal { kind: client.principal.0.as_str().into(), name: client.principal.1.as_str().into() };
     let (identity, peer) = (Arc::new(Identity { principal, method }), client.peer);
     let caller = Caller { identity, peer, listener: client.listener.clone(), client_id: client.client_id.clone() };
-    Ok(call.broker.schemas.serve(access(&call.broker, caller), request, &client).await)
+    Ok(call.broker.coordinators.schemas.serve(access(&call.broker, caller), request, &client).await)
 }

@@ -76,10 +76,10 @@ pub fn replica(broker: &Broker, topic: &Topic, index: i32) -> Result<Arc<Replica
     if !facts.replicas.contains(&broker.node) {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    match broker.partitions.get(topic.id, index) {
+    match broker.replicas.partitions.get(topic.id, index) {
         Some(partition) if !partition.is_closed() => Ok(partition),
-        None if broker.partitions.unchecked().is_some() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
-        None if broker.partitions.is_being_opened(LogId { topic: topic.id, partition: index }) => {
+        None if broker.replicas.partitions.unchecked().is_some() => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+        None if broker.replicas.partitions.is_being_opened(LogId { topic: topic.id, partition: index }) => {
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
         }
         // The log could not be opened. Clients retry this error; they would give up after "unknown topic".

@@ -10,7 +10,7 @@ mod older_metadata;
 mod outlier;
 
 use crate::authorizer::Authorizer;
-use crate::broker::{Broker, ClusterHandles};
+use crate::broker::{Broker, BrokerCoordinators, BrokerReplicas, BrokerSecurity, ClusterHandles};
 use crate::callers::Callers;
 use crate::fetch_sessions::FetchSessions;
 use crate::quotas::Quotas;
@@ -103,7 +103,7 @@ pub enum StartError {
     #[error("the log of the schema registry has lost records, and that cannot be written to the metadata: {0}")]
     LostSchemas(String),
     #[error("a file in the data directory cannot be read")]
-    StateFiles(#[source] std::io::Error),
+    StateFileStore(#[source] std::io::Error),
     #[error("the disks cannot be used: {0}")]
     Disks(String),
     #[error("the disks cannot be used")]
@@ -167,10 +167,10 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             ..PartitionContext::new(node, channel, runtime.clone())
         };
         let partitions = Arc::new(PartitionTable::new(engines, context));
-        outlier::read_state_files(&partitions).await.map_err(StartError::StateFiles)?;
+        outlier::read_state_files(&partitions).await.map_err(StartError::StateFileStore)?;
         // The metadata of a cluster's node may not be complete yet.
         let has_data = cluster.is_some() || metadata.image().topics_and_partitions() > 0;
-        downtime::resume(&partitions, &config, has_data).await.map_err(StartError::StateFiles)?;
+        downtime::resume(&partitions, &config, has_data).await.map_err(StartError::StateFileStore)?;
         partitions.totals().damage.serve();
         partitions.future_logs.reserve_space(config.storage.segment.free_bytes_min.as_u64());
         let replicas = Arc::new(ReplicaManager {
@@ -227,14 +227,14 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             .map_err(StartError::DisksRefused)?;
         let own_schemas = metadata.image().schemas_log().filter(|_| replicas.is_alone);
         if let Some(log) = own_schemas
-            && (engines.doubted().contains(&log) || lost_schemas::is_missing(engines, log).await)
+            && (engines.disks.doubted().contains(&log) || lost_schemas::is_missing(engines, log).await)
         {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
         }
         partitions.add_losses_of_start(&metadata.image());
-        engines.doubts_are_reported();
+        engines.disks.doubts_are_reported();
         metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
-        if own_schemas.is_some_and(|log| partitions.damaged().contains(&log)) {
+        if own_schemas.is_some_and(|log| partitions.offline.damaged().contains(&log)) {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
         }
         partitions.losses_are_reported();
@@ -294,7 +294,7 @@ async fn find_losses(
             .map_err(StartError::DisksRefused)?;
     }
     let mut lost = replicas.open_without_role(image).await;
-    let are_disks_clean = engines.were_disks_clean();
+    let are_disks_clean = engines.disks.were_clean();
     lost.short = replicas.partitions.short_logs(replicas.node, image, was_stop_clean && are_disks_clean);
     Ok(Losses { lost, are_disks_clean })
 }
@@ -367,38 +367,49 @@ impl Begun {
             let broker = Arc::new(Broker {
                 node,
                 turns_away,
-                disks: Disks::new(&config, partitions.clone()),
-                repairs: Repairs::new(metadata.clone(), partitions.clone(), remote.clone(), controller_client.clone()),
                 runtime: runtime.clone(),
-                producer_ids,
                 first_batches: Default::default(),
                 counting_asks: Default::default(),
-                hung_engines: Default::default(),
                 creation,
                 cluster,
                 balancing: balancing.clone(),
                 metadata: metadata.clone(),
-                partitions: partitions.clone(),
-                compactions: replicas.compactions.clone(),
-                remote: remote.clone(),
-                groups: groups.clone(),
-                transactions: transactions.clone(),
                 commit_hold: Default::default(),
                 operations: Default::default(),
                 connections: Default::default(),
-                share_states: share_states.clone(),
-                schemas,
-                shares: Shares::new(&config.groups.share, metadata.clone()),
                 sessions,
                 metrics: metrics.clone(),
-                authorizer,
-                audit,
-                quotas,
-                authentication: Authentication::new(&config, runtime.clone(), metadata.clone()),
                 // Requests use the other half, so that requests and responses cannot exhaust the memory of each other.
                 answer_memory: MemoryBudget::new(limits.memory_bytes.as_usize() / 2),
                 callers: Callers::new(limits),
                 computations: Arc::new(Semaphore::new(processors)),
+                replicas: BrokerReplicas {
+                    partitions: partitions.clone(),
+                    compactions: replicas.compactions.clone(),
+                    remote: remote.clone(),
+                    repairs: Repairs::new(
+                        metadata.clone(),
+                        partitions.clone(),
+                        remote.clone(),
+                        controller_client.clone(),
+                    ),
+                    disks: Disks::new(&config, partitions.clone()),
+                    hung_engines: Default::default(),
+                },
+                coordinators: BrokerCoordinators {
+                    groups: groups.clone(),
+                    transactions: transactions.clone(),
+                    share_states: share_states.clone(),
+                    shares: Shares::new(&config.groups.share, metadata.clone()),
+                    schemas,
+                    producer_ids,
+                },
+                security: BrokerSecurity {
+                    authentication: Authentication::new(&config, runtime.clone(), metadata.clone()),
+                    authorizer,
+                    quotas,
+                    audit,
+                },
                 config,
             });
             let mut tasks = outlier::spawn(&broker, turn_away);
@@ -452,7 +463,7 @@ impl Running {
 
     /// Asks the controller to give this broker's partitions to other leaders. Returns whether that was done in time.
     pub async fn hand_over(&mut self) -> bool {
-        self.broker.remote.stop_stream().await;
+        self.broker.replicas.remote.stop_stream().await;
         self.wants_shutdown.send_replace(true);
         let Broker { runtime, config, .. } = &*self.broker;
         let handed_over = self.may_stop.wait_for(|may_stop| *may_stop);
@@ -463,11 +474,11 @@ impl Running {
     pub fn stop(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.tasks.iter().for_each(TaskHandle::abort);
-            self.broker.shares.stop();
-            self.broker.schemas.coordinators.stop().await;
-            self.broker.share_states.coordinators.stop().await;
-            self.broker.transactions.stop().await;
-            self.broker.groups.stop().await;
+            self.broker.coordinators.shares.stop();
+            self.broker.coordinators.schemas.coordinators.stop().await;
+            self.broker.coordinators.share_states.coordinators.stop().await;
+            self.broker.coordinators.transactions.stop().await;
+            self.broker.coordinators.groups.stop().await;
         })
     }
 }

@@ -38,7 +38,7 @@ pub(crate) async fn fresh_producer_id(
 /// An unused producer id. The error is Kafka's: after COORDINATOR_NOT_AVAILABLE, Java's idempotent producer looks for a
 /// coordinator that it does not have, and throws.
 pub(crate) async fn next_producer_id(call: &Call) -> Result<ProducerId, ErrorCode> {
-    call.broker.producer_ids.next().await.map_err(|cause| {
+    call.broker.coordinators.producer_ids.next().await.map_err(|cause| {
         tracing::warn!(%cause, "no producer id can be given out");
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
     })

@@ -140,7 +140,7 @@ impl Simulation {
 
     /// In the end, a node has only the logs of its replicas, and reports those whose deletion nothing proves.
     pub(crate) fn former_log(&self, node: NodeId, image: &Image) -> Option<String> {
-        let strays = self.node(node)?.broker()?.partitions.engines().strays();
+        let strays = self.node(node)?.broker()?.replicas.partitions.engines().owner.strays();
         let is_unproved = |why: &Stray| matches!(why, Stray::NoIdentity | Stray::Former | Stray::Unreadable(_));
         let kept = strays.iter().filter(|(_, why)| is_unproved(why)).map(|(log, _)| *log);
         let logs = image

@@ -201,8 +201,13 @@ impl Simulation {
                     .topic_by_id(log.topic)
                     .is_some_and(|topic| !topic.internal && ![LEDGER, LETTERS].contains(&&*topic.name))
             };
-            let led: Vec<_> =
-                broker.partitions.all().into_iter().filter(|log| log.status().leads && is_plain(log.id())).collect();
+            let led: Vec<_> = broker
+                .replicas
+                .partitions
+                .all()
+                .into_iter()
+                .filter(|log| log.status().leads && is_plain(log.id()))
+                .collect();
             let Some(log) = self.sim.roll(|rng| rng.pick(&led).cloned()) else { continue };
             let status = log.status();
             let by_size = self.sim.roll(|rng| rng.once_in(2));
@@ -226,8 +231,8 @@ impl Simulation {
             self.rules.borrow_mut().count(if by_size { "retention" } else { "records deleted" });
             self.sim.spawn(node.context.process, async move {
                 let commit = Commit { log: log.id(), epoch: status.epoch, start: upto, head: None };
-                let _tried_again_another_time = match log.tier() {
-                    Some(_) => broker.remote.commit(commit).await.is_ok(),
+                let _tried_again_another_time = match log.tier.pointer() {
+                    Some(_) => broker.replicas.remote.commit(commit).await.is_ok(),
                     None => log.trim(upto).await.is_ok(),
                 };
             });

@@ -63,7 +63,7 @@ impl Simulation {
         let Some(image) = self.image() else { return Ok(()) };
         let mut compacted = BTreeSet::new();
         for node in self.running() {
-            for partition in node.broker().map(|broker| broker.partitions.all()).unwrap_or_default() {
+            for partition in node.broker().map(|broker| broker.replicas.partitions.all()).unwrap_or_default() {
                 let log = partition.id();
                 let Some(topic) = image.topic_by_id(log.topic) else { continue };
                 if !self.rules.borrow().cluster.forms.is_compacted(log) {
@@ -117,7 +117,7 @@ impl Simulation {
         let mut start = Offset::ZERO;
         let mut replicas: Vec<(NodeId, Offset, Values)> = Vec::new();
         for node in self.running() {
-            let partition = node.broker().and_then(|broker| broker.partitions.get(log.topic, log.partition));
+            let partition = node.broker().and_then(|broker| broker.replicas.partitions.get(log.topic, log.partition));
             let Some(partition) = partition else { continue };
             let end = partition.status().high_watermark;
             replicas.extend(committed_values(&partition).await.map(|values| (node.context.node, end, values)));

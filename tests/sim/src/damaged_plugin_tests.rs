@@ -102,7 +102,7 @@ impl Cluster {
     /// Waits until the plug-in serves all records on this node.
     async fn records(&self, node: i32) -> Bytes {
         let all = ReadRange { from: Offset::ZERO, upto: Offset(RECORDS as i64), max_bytes: 1 << 20, min_one: true };
-        let table = self.broker(node).partitions.clone();
+        let table = self.broker(node).replicas.partitions.clone();
         loop {
             if table.engines().paired_log(LOG).is_some_and(|log| log.serving().engine == SECOND_ENGINE)
                 && let Some(partition) = table.get(LOG.topic, 0)
@@ -177,7 +177,7 @@ fn a_log_that_was_rebuilt_without_some_records_moves_back_after_a_crash() {
         cluster.damage(&[(1, &[4])]).await;
         let (client, request) = (Client::new(simulation.clone()), GiveUpDamage { topic: TOPIC.into() }.encode());
         simulation.sim.spawn(SIMULATION, async move { drop(client.call(NodeId(1), 0, &request, PATIENCE).await) });
-        let engines = cluster.broker(1).partitions.engines().clone();
+        let engines = cluster.broker(1).replicas.partitions.engines().clone();
         while engines.paired_log(LOG).is_none_or(|log| log.serving().engine != ENGINE) {
             simulation.sim.sleep(SIMULATION, Duration::from_micros(500)).await;
         }
@@ -198,11 +198,11 @@ fn the_other_log_of_a_move_is_kept_until_it_has_repaired_the_replica() {
         let moves = Move { from: SECOND_ENGINE.to_owned(), to: ENGINE.to_owned() };
         cluster.change_move(AlterOp::Set(Some(moves.to_string()))).await;
         // The repair waits for free space.
-        cluster.broker(1).partitions.future_logs.reserve_space(u64::MAX);
+        cluster.broker(1).replicas.partitions.future_logs.reserve_space(u64::MAX);
         cluster.damage(&[(1, &[4])]).await;
         cluster.change_move(AlterOp::Delete).await;
         assert_eq!(cluster.broker(1).findings().damaged.len(), 1);
-        cluster.broker(1).partitions.future_logs.reserve_space(0);
+        cluster.broker(1).replicas.partitions.future_logs.reserve_space(0);
         assert_eq!(cluster.records(1).await, written);
     });
 }
@@ -211,7 +211,7 @@ fn the_other_log_of_a_move_is_kept_until_it_has_repaired_the_replica() {
 fn the_other_log_of_a_move_repairs_another_node() {
     run(2, async |cluster| {
         let written = cluster.records(1).await;
-        let reserve_space = |node, bytes| cluster.broker(node).partitions.future_logs.reserve_space(bytes);
+        let reserve_space = |node, bytes| cluster.broker(node).replicas.partitions.future_logs.reserve_space(bytes);
         // Only node 2 gets a future log. Then it has no space for its own repair.
         reserve_space(1, u64::MAX);
         let moves = Move { from: SECOND_ENGINE.to_owned(), to: ENGINE.to_owned() };
@@ -272,7 +272,7 @@ fn a_cancelled_removal_stops_reading_the_remaining_log() {
         while lock(&cluster.faults).held_reads.is_empty() {
             cluster.seconds(1).await;
         }
-        let leader = cluster.broker(1).partitions.get(LOG.topic, 0).expect("it is open");
+        let leader = cluster.broker(1).replicas.partitions.get(LOG.topic, 0).expect("it is open");
         // Each read takes so long that the controller must ask for the next one.
         let answer_one_batch = async || {
             cluster.seconds(2).await;

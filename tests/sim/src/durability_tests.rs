@@ -19,7 +19,9 @@ fn all_replicas_sync_after_a_change_to_fsync_and_the_leader_reports_it() {
             let (log, client) = (LogId { topic, partition: 0 }, Client::new(simulation.clone()));
             let nodes = simulation.running();
             let states = || nodes.iter().filter_map(|node| node.image()?.partition(topic, 0).cloned());
-            let logs = || nodes.iter().filter_map(|node| Some(node.broker()?.partitions.get(topic, 0)?.log().state()));
+            let logs = || {
+                nodes.iter().filter_map(|node| Some(node.broker()?.replicas.partitions.get(topic, 0)?.log().state()))
+            };
             let durable_ends = || logs().map(|it| it.durable_end).collect::<Vec<_>>();
             let leader = states().find_map(|it| it.leader).expect("all nodes run");
             let mut end = Offset::ZERO;

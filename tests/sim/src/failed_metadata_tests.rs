@@ -34,7 +34,8 @@ fn a_leader_whose_metadata_log_ends_still_waits_for_the_follower_that_it_has_add
         until(&is_in_sync).await;
         simulation.net.cut_for_records(leader, follower);
         let node = simulation.node(leader).expect("it runs");
-        let replica = node.broker().and_then(|it| it.partitions.get(log.topic, log.partition)).expect("it leads");
+        let replica =
+            node.broker().and_then(|it| it.replicas.partitions.get(log.topic, log.partition)).expect("it leads");
         let committed = replica.status().high_watermark;
         assert!(simulation.store_one(&client, leader, log, 2, 1).await);
         until(&|| node.context.gave_up.borrow().is_some()).await;

@@ -102,7 +102,7 @@ impl Cluster {
     async fn write_to_successor(&self) {
         let leads = |node: &&NodeId| {
             let broker = self.simulation.node(**node).and_then(|it| it.broker()).expect("it runs");
-            broker.partitions.get(TOPIC_ID, self.partition).is_some_and(|it| it.status().leads)
+            broker.replicas.partitions.get(TOPIC_ID, self.partition).is_some_and(|it| it.status().leads)
         };
         loop {
             if let Some(successor) = self.replicas[1..].iter().find(leads) {

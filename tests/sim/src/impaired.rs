@@ -98,7 +98,7 @@ impl Simulation {
     /// Damage that is not repaired, or that no fault has caused.
     pub(crate) fn damage_on(&self, node: &Node) -> Option<String> {
         let broker = node.broker()?;
-        let (left, found) = (broker.findings().damaged, broker.repairs.sample(broker.runtime.wall()).found);
+        let (left, found) = (broker.findings().damaged, broker.replicas.repairs.sample(broker.runtime.wall()).found);
         let is_wrong = !left.is_empty() || found > 0 && !self.scenario.has_bad_disks();
         is_wrong.then(|| format!("n{} has found {found} damaged ranges, and still has {left:?}", broker.node))
     }
@@ -161,7 +161,7 @@ impl Simulation {
         for log in (0..3).map(|partition| LogId { topic, partition }).filter(|_| impairment != AllDisksSlow) {
             let state = self.image().and_then(|image| image.partition(topic, log.partition).cloned());
             let of_log = |what: &str| format!("{log} {what}, and is {state:?}; {}", self.stands(log));
-            let mut replicas = brokers.iter().filter_map(|broker| broker.partitions.get(topic, log.partition));
+            let mut replicas = brokers.iter().filter_map(|broker| broker.replicas.partitions.get(topic, log.partition));
             holds(replicas.all(|it| it.log_state().start == Offset::ZERO), of_log("has lost its first records"))?;
             let leader = state.as_ref().and_then(|state| state.leader).unwrap_or(id);
             holds(!blamed.contains(&leader), of_log("is led by the impaired node"))?;

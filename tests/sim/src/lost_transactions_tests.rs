@@ -39,7 +39,7 @@ impl Simulation {
     /// The high watermark of a leader that has no open transaction.
     fn stable_end(&self, log: LogId) -> Option<chronik_core::ids::Offset> {
         let leader = self.image()?.partition(log.topic, log.partition)?.leader?;
-        let status = self.node(leader)?.broker()?.partitions.get(log.topic, log.partition)?.status();
+        let status = self.node(leader)?.broker()?.replicas.partitions.get(log.topic, log.partition)?.status();
         (status.leads && status.last_stable_offset == status.log_end).then_some(status.log_end)
     }
 

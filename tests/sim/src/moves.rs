@@ -45,7 +45,7 @@ impl Simulation {
     /// In the end, the topic's engine serves each replica. Its future log is equal during a move, and deleted
     /// afterwards.
     pub fn unfinished_move(&self, node: NodeId, topic: &Topic, log: LogId) -> Option<String> {
-        let partitions = self.node(node).filter(|_| self.scenario.node.moves)?.broker()?.partitions.clone();
+        let partitions = self.node(node).filter(|_| self.scenario.node.moves)?.broker()?.replicas.partitions.clone();
         let (engines, storage) = (partitions.engines(), &topic.config.storage);
         let serving = engine_of(&engines.paired_log(log)?.serving().engine).to_owned();
         let report = partitions.describe_future_logs(topic.id);

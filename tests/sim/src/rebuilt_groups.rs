@@ -82,7 +82,8 @@ impl Simulation {
     pub async fn rebuild_group(&self) -> Result<(), Violation> {
         for _ in 0..ATTEMPTS {
             self.sim.sleep(SIMULATION, Duration::from_millis(10)).await;
-            let coordinators = self.running().into_iter().filter_map(|node| node.broker()?.groups.find(GROUP).ok());
+            let coordinators =
+                self.running().into_iter().filter_map(|node| node.broker()?.coordinators.groups.find(GROUP).ok());
             let Some(shard) = coordinators.into_iter().find(|shard| shard.is_loaded()) else { continue };
             let (partition, live) = (shard.partition().clone(), shard.read(stored));
             let status = partition.status();

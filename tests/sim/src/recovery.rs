@@ -99,7 +99,7 @@ impl Simulation {
         }
         for node in self.running() {
             let (Some(broker), id) = (node.broker(), node.context.node) else { continue };
-            let corrupt = broker.partitions.unusable();
+            let corrupt = broker.replicas.partitions.unusable();
             for log in &corrupt {
                 self.sim.log(|| format!("n{id}'s damaged log {log} is deleted"));
                 self.rules.borrow_mut().count("damaged log replicated again");
@@ -127,7 +127,9 @@ impl Simulation {
             let is_own = |log: LogId| {
                 image.partition(log.topic, log.partition).is_some_and(|it| it.replicas.contains(&node.context.node))
             };
-            if let Some(former) = node.broker().and_then(|it| it.partitions.assigned(|log| !is_own(log)).pop()) {
+            if let Some(former) =
+                node.broker().and_then(|it| it.replicas.partitions.assignments.filter(|log| !is_own(log)).pop())
+            {
                 return Some(format!("n{} keeps its former replica of {}", node.context.node, former.id));
             }
             if let Some(why) = self.former_log(node.context.node, &image).or_else(|| self.damage_on(&node)) {
@@ -154,7 +156,8 @@ impl Simulation {
                 let ends: Vec<_> = replicas
                     .iter()
                     .map(|node| {
-                        let status = self.node(*node)?.broker()?.partitions.get(log.topic, log.partition)?.status();
+                        let status =
+                            self.node(*node)?.broker()?.replicas.partitions.get(log.topic, log.partition)?.status();
                         Some((status.log_end, status.high_watermark))
                     })
                     .collect();
@@ -175,7 +178,8 @@ impl Simulation {
 
     pub(crate) fn stands(&self, log: LogId) -> String {
         let one = |node: Rc<Node>| {
-            let Some(partition) = node.broker().and_then(|broker| broker.partitions.get(log.topic, log.partition))
+            let Some(partition) =
+                node.broker().and_then(|broker| broker.replicas.partitions.get(log.topic, log.partition))
             else {
                 return format!("n{} has no replica", node.context.node);
             };

@@ -85,7 +85,8 @@ impl Cluster {
 
     async fn until(&self, node: NodeId, holds: impl Fn(&ReplicaStatus) -> bool) -> ReplicaStatus {
         loop {
-            let partition = self.simulation.node(node).and_then(|it| it.broker()?.partitions.get(LOG.topic, 0));
+            let partition =
+                self.simulation.node(node).and_then(|it| it.broker()?.replicas.partitions.get(LOG.topic, 0));
             if let Some(status) = partition.map(|it| it.status()).filter(&holds) {
                 return status;
             }
@@ -128,7 +129,7 @@ impl Cluster {
         self.cut_power(second);
         self.seconds(10).await;
         self.produce(first, 2).await;
-        let partition = self.simulation.node(first).and_then(|it| it.broker()?.partitions.get(LOG.topic, 0));
+        let partition = self.simulation.node(first).and_then(|it| it.broker()?.replicas.partitions.get(LOG.topic, 0));
         let range = ReadRange { from: Offset(3), upto: Offset(5), max_bytes: 1 << 20, min_one: true };
         let lost = partition.expect("it leads").read(range).await.expect("readable").bytes.to_bytes().to_vec();
         self.seconds(5).await;

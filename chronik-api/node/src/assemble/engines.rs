@@ -51,9 +51,9 @@ pub async fn start_all(
         purpose,
     )?);
     let mut engines = Engines::only(Engine::Segment.word(), built_in);
-    engines.set_default(storage.engine.word());
-    engines.set_internal(storage.engine_of_internal_topics().word());
-    engines.add(Engine::Memory.word(), Engine::Memory.word().to_owned(), memory);
+    engines.registry.set_default(storage.engine.word());
+    engines.registry.set_internal(storage.engine_of_internal_topics().word());
+    engines.registry.add(Engine::Memory.word(), Engine::Memory.word().to_owned(), memory);
     let started = match purpose {
         Purpose::Serve => start_plugins(&mut engines, plugins).await,
         Purpose::Trial => try_plugins(&mut engines, config).await,
@@ -93,7 +93,7 @@ pub async fn start_one(
 fn loaded_plugins(engines: &mut Engines, config: &Config) -> Vec<ConfiguredPlugin> {
     let for_shadows: Vec<_> = config.storage.plugins.iter().filter(|it| it.shadow_only).map(|it| &it.name).collect();
     for name in &for_shadows {
-        engines.add_unusable(name, ONLY_FOR_SHADOWS.into());
+        engines.registry.add_unusable(name, ONLY_FOR_SHADOWS.into());
     }
     let is_loaded = |plugin: &ConfiguredPlugin| for_shadows.iter().all(|name| *name != plugin.engine.word());
     config.storage.configured_plugins().into_iter().filter(is_loaded).collect()
@@ -107,7 +107,7 @@ async fn try_plugins(engines: &mut Engines, config: &Config) -> Result<(), Stora
             Err(why) => Err(why),
         };
         loaded.map_err(|source| StorageError::Plugin { name: name.word().to_owned(), source })?;
-        engines.add_unusable(name.word(), "it was only loaded".into());
+        engines.registry.add_unusable(name.word(), "it was only loaded".into());
     }
     Ok(())
 }
@@ -144,20 +144,20 @@ async fn start_plugins(engines: &mut Engines, plugins: &Plugins) -> Result<(), S
                     plugin = started.label,
                     "a storage plug-in is ready; what it keeps {kept}"
                 );
-                engines.add(word, format!("{word} {}", started.label), started.engine);
+                engines.registry.add(word, format!("{word} {}", started.label), started.engine);
                 engines.set_found(word, logs);
             }
             Err(source) if options.required => return Err(StorageError::Plugin { name: word.to_owned(), source }),
             Err(why) => {
                 let why = with_causes(&why);
                 tracing::error!(engine = word, "a storage plug-in cannot be used, and what it keeps is offline: {why}");
-                engines.add_unusable(word, why);
+                engines.registry.add_unusable(word, why);
             }
         }
     }
     owners::find_absent(config, engines);
     if engines.has_found_logs() {
-        let built_in = engines.for_metadata().list().await.map_err(StorageError::List)?;
+        let built_in = engines.registry.for_metadata().list().await.map_err(StorageError::List)?;
         let records = built_in.into_iter().filter(|log| log.topic != TopicId::METADATA);
         engines.set_found(Engine::Segment.word(), records);
     }
@@ -168,10 +168,10 @@ async fn start_plugins(engines: &mut Engines, plugins: &Plugins) -> Result<(), S
 /// supports those.
 fn check_defaults(engines: &Engines, config: &Config) -> Result<(), StorageError> {
     let internal = config.storage.engine_of_internal_topics().word();
-    if let Some(stored) = engines.stored(internal) {
-        check_internal(config, &stored.engine, stored.survives, engines.replaces_segments(internal))?;
+    if let Some(stored) = engines.registry.stored(internal) {
+        check_internal(config, &stored.engine, stored.survives, engines.registry.replaces_segments(internal))?;
     }
-    let Some((stored, segments)) = engines.usable_default() else { return Ok(()) };
+    let Some((stored, segments)) = engines.registry.usable_default() else { return Ok(()) };
     check_default(config, &stored.engine, stored.survives, segments)
 }
 

@@ -81,7 +81,8 @@ impl Plugins {
         let no_program = "only the program `chronik` can run a plug-in with isolation = \"process\"";
         let program = self.program.clone().ok_or_else(|| PluginStartError::Configuration(no_program.into()))?;
         let (setup, file) = (Setup::of_plugin(&self.config, plugin), identity(plugin));
-        let launch = Launch { program, setup, verify: Some(plugin::verifier()), processes: engines.processes.clone() };
+        let launch =
+            Launch { program, setup, verify: Some(plugin::verifier()), processes: engines.registry.processes.clone() };
         let engine = Arc::new(
             IsolatedEngine::start_watched(launch, self.tasks.clone()).await.map_err(PluginStartError::Process)?,
         );
@@ -101,15 +102,15 @@ impl Plugins {
             let is_changed = self.configured(name).is_none_or(|before| before.options != plugin.options);
             let isolated = lock(&self.isolated).get(name).and_then(|(engine, file)| Some((engine.upgrade()?, *file)));
             let (serves, is_for_shadows) =
-                (engines.stored(name).is_some(), is_only_for_shadows(wanted, &plugin.engine));
+                (engines.registry.stored(name).is_some(), is_only_for_shadows(wanted, &plugin.engine));
             let wants_process = plugin.options.isolation == Isolation::Process && !is_for_shadows;
             let outcome = match isolated.filter(|_| serves && wants_process) {
                 Some((_, file)) if !is_changed && file == identity(plugin) => continue,
                 Some((engine, _)) => self.upgrade(&engines, engine, plugin).await,
                 None if !serves && wants_process => self.add(&engines, cluster, plugin).await,
                 None if !serves && is_for_shadows => {
-                    if !engines.names().contains(&name) {
-                        engines.add_unusable_later(name, ONLY_FOR_SHADOWS.into());
+                    if !engines.registry.names().contains(&name) {
+                        engines.registry.add_unusable_later(name, ONLY_FOR_SHADOWS.into());
                     }
                     Ok(())
                 }

@@ -89,7 +89,7 @@ pub(super) fn record_plugin(config: &Config, name: &Engine, plugin: &str) {
 /// Records the cluster of the plug-ins' directories. An engine with the logs of another cluster is not used.
 pub fn check_cluster(config: &Config, engines: &Engines, cluster: &str) {
     for name in config.storage.configured_plugins().into_iter().map(|plugin| plugin.engine) {
-        if engines.stored(name.word()).is_some()
+        if engines.registry.stored(name.word()).is_some()
             && let Err(why) = claim(config, &name, cluster, engines.has_found_logs_in(name.word()))
         {
             tracing::error!(engine = name.word(), "a storage plug-in is not used, and its topics are offline: {why}");
@@ -122,8 +122,8 @@ pub(super) fn find_absent(config: &Config, engines: &Engines) {
     let named = named.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path()));
     for (name, directory) in named.chain([(Engine::Plugin.word().into(), config.node.data_dir.join(PLUGIN_DIRECTORY))])
     {
-        if engines.stored(&name).is_none() && has_files(&directory) {
-            engines.set_absent(&name);
+        if engines.registry.stored(&name).is_none() && has_files(&directory) {
+            engines.absent.add(&name);
         }
     }
 }

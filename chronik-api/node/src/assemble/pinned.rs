@@ -3,7 +3,7 @@
 
 use super::state_files::StateFileDirectory;
 use chronik_replicas::engines::removed_files::RemovedFiles;
-use chronik_replicas::engines::state_files::StateFiles;
+use chronik_replicas::engines::state_files::StateFileStore;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
@@ -36,13 +36,13 @@ impl PinnedFiles {
     }
 }
 
-impl StateFiles for PinnedFiles {
+impl StateFileStore for PinnedFiles {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         self.files()?.read(name)
     }
 
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        StateFiles::write(self.files()?, name, content)
+        StateFileStore::write(self.files()?, name, content)
     }
 }
 
@@ -74,11 +74,11 @@ mod tests {
         let data = home.path().join("data");
         fs::create_dir(&data).expect("created");
         let files = PinnedFiles::open(&data).expect("opened");
-        StateFiles::write(&files, "note", b"first").expect("written");
+        StateFileStore::write(&files, "note", b"first").expect("written");
 
         fs::rename(&data, home.path().join("away")).expect("moved");
         fs::create_dir(&data).expect("created");
-        assert!(StateFiles::write(&files, "note", b"second").is_err());
+        assert!(StateFileStore::write(&files, "note", b"second").is_err());
         assert!(RemovedFiles::write(&files, "records", b"second").is_err());
         assert_eq!(fs::read_dir(&data).expect("listed").count(), 0);
 

@@ -2,11 +2,10 @@
 
 use chronik_admin::files::{replace_through, sync_directory_of};
 use chronik_core::problems::{Refused, Remedy};
-use chronik_replicas::engines::state_files::{self, Content, IDENTIFIED_LOGS, StateFiles};
+use chronik_replicas::engines::state_files::{self, Content, IDENTIFIED_LOGS, StateFileStore};
 use chronik_replicas::metadata::settings::absolute;
 use std::fs::{self, File};
-use std::io::{self, Read, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 /// Each data directory that was used has this empty file, even one with a single state file.
@@ -105,7 +104,7 @@ impl StateFileDirectory {
     }
 }
 
-impl StateFiles for StateFileDirectory {
+impl StateFileStore for StateFileDirectory {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         fs::read(self.0.join(name))
     }

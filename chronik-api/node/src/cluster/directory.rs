@@ -104,7 +104,7 @@ pub async fn check(
     if !config.is_cluster() && !metadata.exists() {
         return Ok(None);
     }
-    let single = SingleLog::read(&**engines.for_metadata(), defaults.clone()).await;
+    let single = SingleLog::read(&**engines.registry.for_metadata(), defaults.clone()).await;
     if let Err(why) = &single
         && config.is_cluster()
         && stored(&metadata, purpose).await.is_ok_and(|stored| stored.has_run)
@@ -159,7 +159,7 @@ pub async fn has_had_logs(config: &Config, engines: &Engines) -> Result<bool, Di
     if !config.has_data_dir() {
         return Ok(false);
     }
-    let has_logs = engines.for_metadata().list().await?.iter().any(|log| log.topic != TopicId::METADATA);
+    let has_logs = engines.registry.for_metadata().list().await?.iter().any(|log| log.topic != TopicId::METADATA);
     Ok(has_logs || state_files::has_created(&StateFileDirectory(config.node.data_dir.clone())))
 }
 

@@ -75,7 +75,7 @@ pub fn report(broker: &Broker, links: Option<&ClusterLinks>) -> Status {
         eligible: numbers(&partition.elr),
     });
     let unreplicated = topics.iter().filter(|topic| topic.partitions.iter().any(|it| it.replicas.len() == 1));
-    let replicas = broker.partitions.all();
+    let replicas = broker.replicas.partitions.all();
     let waiting = replicas.iter().filter_map(|partition| {
         partition.with_leader(|leader| {
             let streams_to_all = leader.replicas().followers().all(|(.., streams)| streams);

@@ -19,7 +19,7 @@ async fn each_partition_is_served_when_its_log_is_open() {
     let home = tempfile::tempdir().expect("a directory");
     let cluster = opening(home.path()).await;
     let table = &cluster.nodes[&NodeId(1)];
-    assert!(table.is_assigned(LOG) && table.assign(Vec::new()).await.is_empty());
+    assert!(table.assignments.contains(LOG) && table.assign(Vec::new()).await.is_empty());
     while table.is_empty() {
         tokio::task::yield_now().await;
     }

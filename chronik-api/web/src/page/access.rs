@@ -21,7 +21,7 @@ impl Page {
     /// The rules that [`acl::plan::listed`] finds for a name.
     pub(super) async fn acls(&self, broker: &Arc<Broker>, person: &Person, name: &str) -> Answer {
         person.require(broker, Operation::Describe, Resource::Cluster)?;
-        if !broker.authorizer.uses_acls() {
+        if !broker.security.authorizer.uses_acls() {
             return found(json!({ "entries": [], "total": 0, "is_off": true }));
         }
         values::check_length(name.as_bytes()).map_err(|why| Error(StatusCode::BAD_REQUEST, why))?;
@@ -41,7 +41,7 @@ impl Page {
     pub(super) async fn users(&self, broker: &Arc<Broker>, person: &Person, text: &str) -> Answer {
         person.require(broker, Operation::Describe, Resource::Cluster)?;
         // They are a configuration of the brokers.
-        let sees_super_users = person.allows(broker, Operation::DescribeConfigs, Resource::Cluster);
+        let sees_super_users = person.allows(&broker.security, Operation::DescribeConfigs, Resource::Cluster);
         let text = text.to_lowercase();
         let list = move |work: &mut Work| {
             let mut users = user::plan::listed(work.client()?)?;

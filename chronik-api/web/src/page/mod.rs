@@ -63,6 +63,7 @@ use chronik_core::metadata::Image;
 use chronik_core::security::{Operation, Resource};
 use chronik_kafka::audited::authorization_event;
 use chronik_kafka::broker::Broker;
+use chronik_kafka::broker::BrokerSecurity;
 use chronik_kafka::context::{ConnectionContext, ListenerContext, RequestContext};
 use chronik_node::cluster::StartOptions;
 use chronik_node::readiness::Readiness;
@@ -195,14 +196,14 @@ impl Page {
         };
         if what == "records" || what == "download" {
             let api = if what == "records" { "GET /page/records" } else { "GET /page/download" };
-            self.check_records(broker, headers, visitor, api, name)
+            self.check_records(&broker.security, headers, visitor, api, name)
                 .or_else(|why| refuse(StatusCode::FORBIDDEN, why))?;
         }
         if what.starts_with("subject") {
             self.guard.check_schemas(headers, visitor)?;
         }
         if what == "clients" {
-            self.check_clients(broker, headers, visitor).or_else(|why| refuse(StatusCode::FORBIDDEN, why))?;
+            self.check_clients(&broker.security, headers, visitor).or_else(|why| refuse(StatusCode::FORBIDDEN, why))?;
         }
         let key = uri.path_and_query().map_or(what, |asked| asked.as_str());
         // What the registry answers depends on the visitor's rights.
@@ -226,7 +227,7 @@ impl Page {
     /// Checks that the client may see the records of a topic, and records the decision in the audit log.
     fn check_records(
         &self,
-        broker: &Broker,
+        security: &BrokerSecurity,
         headers: &HeaderMap,
         visitor: &Visitor,
         api: &'static str,
@@ -234,25 +235,25 @@ impl Page {
     ) -> Result<(), String> {
         let (operation, resource) = (Operation::Read, Resource::Topic(topic));
         let context = self.context(visitor, api, FetchRequest::KEY);
-        let may_read = || broker.authorizer.allows(&context, operation, resource);
+        let may_read = || security.authorizer.allows(&context, operation, resource);
         let checked = self.guard.check_records(headers, visitor, may_read);
         let outcome = Outcome::of(checked.is_ok());
         // People read few records here, so these events belong to those that are always wanted.
-        if broker.audit.wants(Kind::Other, outcome) {
-            broker.audit.record(authorization_event(&context, operation, resource, outcome));
+        if security.audit.wants(Kind::Other, outcome) {
+            security.audit.record(authorization_event(&context, operation, resource, outcome));
         }
         checked
     }
 
     /// Checks that the client may see the connections, and records the decision in the audit log.
-    fn check_clients(&self, broker: &Broker, headers: &HeaderMap, visitor: &Visitor) -> Result<(), String> {
+    fn check_clients(&self, security: &BrokerSecurity, headers: &HeaderMap, visitor: &Visitor) -> Result<(), String> {
         let (operation, resource) = (Operation::Describe, Resource::Cluster);
         let context = self.context(visitor, "GET /page/clients", ChronikOperationRequest::KEY);
-        let may_describe = || broker.authorizer.allows(&context, operation, resource);
+        let may_describe = || security.authorizer.allows(&context, operation, resource);
         let checked = self.guard.check_clients(headers, visitor, may_describe);
         let outcome = Outcome::of(checked.is_ok());
-        if broker.audit.wants(Kind::Other, outcome) {
-            broker.audit.record(authorization_event(&context, operation, resource, outcome));
+        if security.audit.wants(Kind::Other, outcome) {
+            security.audit.record(authorization_event(&context, operation, resource, outcome));
         }
         checked
     }

@@ -5,6 +5,7 @@ use super::{no_group, no_topic};
 use crate::http::{Error, refuse};
 use chronik_core::security::{Operation, Resource};
 use chronik_kafka::broker::Broker;
+use chronik_kafka::broker::BrokerSecurity;
 use chronik_kafka::callers::{Caller, CallerRequests};
 use chronik_kafka::context::{ConnectionContext, ListenerContext, RequestContext};
 use chronik_proto_kafka::Request;
@@ -57,17 +58,17 @@ impl Person {
         }
     }
 
-    pub fn allows(&self, broker: &Broker, operation: Operation, resource: Resource<'_>) -> bool {
-        broker.authorizer.allows(&self.context("GET /page"), operation, resource)
+    pub fn allows(&self, security: &BrokerSecurity, operation: Operation, resource: Resource<'_>) -> bool {
+        security.authorizer.allows(&self.context("GET /page"), operation, resource)
     }
 
     /// A topic or group that the person may not describe is refused like one that does not exist.
     pub fn require(&self, broker: &Broker, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
-        let is_visible = self.allows(broker, Operation::Describe, resource);
+        let is_visible = self.allows(&broker.security, Operation::Describe, resource);
         let target = match resource {
             Resource::Topic(name) if !is_visible => return no_topic(name, true),
             Resource::Group(name) if !is_visible => return no_group(name, true),
-            _ if self.allows(broker, operation, resource) => return Ok(()),
+            _ if self.allows(&broker.security, operation, resource) => return Ok(()),
             Resource::Cluster => "the cluster".to_owned(),
             _ => format!("this {}", resource.kind().name().to_lowercase()),
         };
@@ -77,10 +78,10 @@ impl Person {
     }
 
     /// The names of the operations that the person may carry out. The browser disables the buttons for the others.
-    pub fn rights(&self, broker: &Broker, resource: Resource<'_>) -> Value {
+    pub fn rights(&self, security: &BrokerSecurity, resource: Resource<'_>) -> Value {
         let context = self.context("GET /page");
-        let own = broker.authorizer.authorized(&context, resource);
-        let on_cluster = broker.authorizer.authorized(&context, Resource::Cluster);
+        let own = security.authorizer.authorized(&context, resource);
+        let on_cluster = security.authorizer.authorized(&context, Resource::Cluster);
         let is_allowed = |operation: &&Operation| match (resource, **operation) {
             // These rights on the cluster apply to all topics.
             (Resource::Topic(_), it @ (Operation::Create | Operation::Delete)) => {

@@ -150,14 +150,14 @@ impl Registry {
 
     /// Those of a person on the topic whose rules apply to the subject.
     fn rights(&self, name: &str) -> Option<Value> {
-        Some(self.person.as_ref()?.rights(&self.broker, Resource::Topic(subject::topic(name))))
+        Some(self.person.as_ref()?.rights(&self.broker.security, Resource::Topic(subject::topic(name))))
     }
 
     /// Refuses a person as the registry would, but without an audit event, since browsers poll.
     pub fn require(&self, operation: Operation, name: &str) -> Result<(), http::Error> {
         let topic = subject::topic(name);
         match &self.person {
-            Some(person) if !person.allows(&self.broker, operation, Resource::Topic(topic)) => {
+            Some(person) if !person.allows(&self.broker.security, operation, Resource::Topic(topic)) => {
                 let user = &person.identity.principal;
                 let why = format!(
                     "{user} lacks the right {operation:?} on the topic {topic}, whose rules apply to this subject."

@@ -77,7 +77,7 @@ impl Throughput {
                 if leader != broker.node {
                     let led = Led { id, topic: topic.name.clone(), leader: leader.0, epoch: -1 };
                     of_others.entry(leader).or_default().push(led);
-                } else if let Some(status) = broker.partitions.get(topic.id, partition).map(|it| it.status())
+                } else if let Some(status) = broker.replicas.partitions.get(topic.id, partition).map(|it| it.status())
                     && status.leads
                 {
                     ends.insert(id, status.high_watermark.0);

@@ -53,13 +53,13 @@ impl ViewFilter {
 
     pub(crate) fn of_person(broker: &Arc<Broker>, person: &Person) -> Self {
         let context = person.context("GET /page");
-        let describes_cluster = broker.authorizer.allows(&context, Operation::Describe, Resource::Cluster);
-        let limited = (!broker.authorizer.allows_everything(&context)).then_some(context);
+        let describes_cluster = broker.security.authorizer.allows(&context, Operation::Describe, Resource::Cluster);
+        let limited = (!broker.security.authorizer.allows_everything(&context)).then_some(context);
         Self { broker: broker.clone(), person: Some(person.clone()), limited, describes_cluster }
     }
 
     pub fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.limited.as_ref().is_none_or(|context| self.broker.authorizer.allows(context, operation, resource))
+        self.limited.as_ref().is_none_or(|context| self.broker.security.authorizer.allows(context, operation, resource))
     }
 
     pub(crate) fn shows_topic(&self, name: &str) -> bool {
@@ -112,7 +112,7 @@ impl ViewFilter {
     /// Tells a person their rights on the topic or group that `shown` describes.
     pub(crate) fn add_rights(&self, shown: &mut Value, resource: Resource<'_>) {
         if let Some(person) = &self.person {
-            shown["rights"] = person.rights(&self.broker, resource);
+            shown["rights"] = person.rights(&self.broker.security, resource);
         }
     }
 
@@ -120,7 +120,7 @@ impl ViewFilter {
     pub(crate) fn add_person(&self, state: &mut Value) {
         let Some(person) = &self.person else { return };
         let creates_some =
-            |context| self.broker.authorizer.allows_somewhere(context, Operation::Create, ResourceKind::Topic);
+            |context| self.broker.security.authorizer.allows_somewhere(context, Operation::Create, ResourceKind::Topic);
         state["person"] = json!({
             "name": person.identity.principal.to_string(),
             "login": super::changes::login::for_commands(&self.broker, person),

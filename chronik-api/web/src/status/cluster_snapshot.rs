@@ -191,7 +191,7 @@ impl ClusterSnapshot {
             by_leader.entry(leader).or_default().push(Led { id, topic, leader: leader.0, epoch: -1 });
         }
         let own_end = |led: &Led| {
-            let status = broker.partitions.get(led.id.topic, led.id.partition)?.status();
+            let status = broker.replicas.partitions.get(led.id.topic, led.id.partition)?.status();
             status.leads.then_some((led.id, status.high_watermark.0))
         };
         let mut requests = Vec::new();
@@ -215,7 +215,8 @@ impl ClusterSnapshot {
         for (&id, Node { address, data }) in self.nodes.iter_mut().filter(|_| !topics.is_empty()) {
             let Ok(data) = data else { continue };
             if id == broker.node {
-                let own = topics.iter().map(|(topic, _)| (*topic, broker.partitions.describe_future_logs(*topic)));
+                let own =
+                    topics.iter().map(|(topic, _)| (*topic, broker.replicas.partitions.describe_future_logs(*topic)));
                 data.storage_moves = own.collect();
             } else {
                 let topics = topics.clone();
@@ -291,21 +292,21 @@ fn is_copied_to(image: &Image, id: LogId, node: NodeId) -> bool {
 }
 
 fn data_of_this_broker(broker: &Broker, scope: Scope) -> BrokerData {
-    let replicas = if scope == Scope::All { broker.partitions.all() } else { Vec::new() };
+    let replicas = if scope == Scope::All { broker.replicas.partitions.all() } else { Vec::new() };
     let led = replicas.iter().filter_map(|partition| {
         let status = partition.status();
         let bytes = i64::try_from(partition.log_state().bytes).unwrap_or(i64::MAX);
         let log = Log { start: status.log_start.0, end: status.high_watermark.0, bytes };
         status.leads.then(|| (partition.id(), log))
     });
-    let groups = broker.groups.committed().into_iter().map(|group| {
+    let groups = broker.coordinators.groups.committed().into_iter().map(|group| {
         let offsets = group.partitions.into_iter();
         let progress = offsets.map(|at| ((at.topic, at.partition), Progress::committed(at.committed))).collect();
         Group::new([group.group, group.kind.to_owned(), group.protocol_type, group.state], progress)
     });
     let image = broker.metadata.image();
     let incoming = replicas.iter().filter(|it| is_copied_to(&image, it.id(), broker.node));
-    let usage = broker.partitions.engines().usage();
+    let usage = broker.replicas.partitions.engines().usage();
     BrokerData {
         logs: led.collect(),
         copied: incoming.map(|it| (it.id(), i64::try_from(it.log_state().bytes).unwrap_or(i64::MAX))).collect(),

@@ -12,10 +12,10 @@ use std::time::Duration;
 
 /// The problems of this node that count for the health of the cluster. [`super::Sampler::own_findings`] adds the others.
 pub(super) fn own(broker: &Broker) -> NodeFindings {
-    let failed_moves = broker.partitions.future_logs.problem(broker.node);
+    let failed_moves = broker.replicas.partitions.future_logs.problem(broker.node);
     let problems = broker.findings().problems(broker.node).into_iter().chain(failed_moves).map(report).collect();
-    let scrub = broker.repairs.sample(broker.runtime.wall());
-    let rack_bytes = broker.partitions.rack_traffic().samples();
+    let scrub = broker.replicas.repairs.sample(broker.runtime.wall());
+    let rack_bytes = broker.replicas.partitions.rack_traffic().samples();
     NodeFindings { problems, further_problems: None, scrub, disks: broker.describe_disks(), rack_bytes }
 }
 

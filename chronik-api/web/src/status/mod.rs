@@ -142,7 +142,7 @@ impl Sampler {
             timer.tick().await;
             let Some(broker) = self.observed.broker() else { continue };
             // Without groups, do not send requests to other brokers.
-            if !broker.groups.topic_exists() {
+            if !broker.coordinators.groups.topic_exists() {
                 continue;
             }
             let sample = self.sample_of_lags(broker).await;

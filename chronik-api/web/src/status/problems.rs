@@ -100,7 +100,7 @@ impl Sampler {
         mut nodes: BTreeMap<NodeId, NodeFacts>,
         groups: Vec<GroupFacts>,
     ) -> Facts<'a> {
-        let usage = broker.partitions.engines().usage();
+        let usage = broker.replicas.partitions.engines().usage();
         nodes.entry(broker.node).or_default().device = usage.device_total_bytes.zip(usage.device_free_bytes);
         let now = broker.runtime.wall();
         let quorum = self.observed.quorum();
@@ -122,14 +122,14 @@ impl Sampler {
                 .unwrap_or_default(),
             quorum,
             nodes,
-            logs: broker.partitions.facts(),
+            logs: broker.replicas.partitions.facts(),
             groups,
             compactions: compactions(broker),
-            remote: broker.remote.sample().facts(),
+            remote: broker.replicas.remote.sample().facts(),
             certificates: self.observed.certificates(now).into_iter().map(certificate).collect(),
-            oldest_transaction: millis(broker.transactions.sample().oldest_ms),
+            oldest_transaction: millis(broker.coordinators.transactions.sample().oldest_ms),
             transaction_max: transactions.max_timeout_ms.duration(),
-            waiting_logins: broker.authentication.login_throttle.delayed(),
+            waiting_logins: broker.security.authentication.login_throttle.delayed(),
             unfinalized_for: self.observed.upgrade.unfinalized_for(now),
             descriptors: process.open_fds.zip(process.max_fds),
             free_bytes_min: broker.config.storage.segment.free_bytes_min.as_u64(),
@@ -187,7 +187,7 @@ fn groups(snapshot: &ClusterSnapshot, history: &History) -> Vec<GroupFacts> {
 fn compactions(broker: &Broker) -> Vec<CompactionFacts> {
     let now = broker.runtime.monotonic();
     let of = |partition: Arc<Partition>| {
-        let sample = broker.compactions.sample(partition.id(), now)?;
+        let sample = broker.replicas.compactions.sample(partition.id(), now)?;
         Some(CompactionFacts {
             partition: format!("{}-{}", partition.topic(), partition.index()),
             due_for: sample.due_for.unwrap_or_default(),
@@ -195,7 +195,7 @@ fn compactions(broker: &Broker) -> Vec<CompactionFacts> {
             has_invalid_batch: sample.blocker == Some(chronik_runtime::metrics::CompactionBlocker::UnreadableBatch),
         })
     };
-    broker.partitions.all().into_iter().filter_map(of).collect()
+    broker.replicas.partitions.all().into_iter().filter_map(of).collect()
 }
 
 fn certificate(Expiring { certificate, days_left, .. }: Expiring) -> CertificateFacts {

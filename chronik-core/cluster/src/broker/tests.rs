@@ -112,10 +112,10 @@ impl Cluster {
         if has_cold {
             let cold = self.engine("cold");
             engines.set_found("cold", cold.list().await.expect("listed"));
-            engines.set_found("segment", engines.for_metadata().list().await.expect("listed"));
-            engines.add("cold", "cold".into(), cold);
+            engines.set_found("segment", engines.registry.for_metadata().list().await.expect("listed"));
+            engines.registry.add("cold", "cold".into(), cold);
         } else {
-            engines.set_absent("cold");
+            engines.absent.add("cold");
         }
         let node = manager(engines);
         let lost = node.open_without_role(&self.image).await;
@@ -287,10 +287,10 @@ async fn a_log_without_identity_is_kept_until_a_new_replica_quarantines_it() {
     let mut cluster = Cluster::new(&[2]);
     cluster.write("segment", 2, None).await;
     let node = cluster.start().await;
-    assert_eq!(node.partitions.engines().strays(), [(LOG, Stray::NoIdentity)]);
+    assert_eq!(node.partitions.engines().owner.strays(), [(LOG, Stray::NoIdentity)]);
     let delta = cluster.reassign(&[2, 1]);
     cluster.tell(&node, delta).await;
-    assert_eq!((end(&node), node.partitions.engines().strays()), (Some(Offset(0)), Vec::new()));
+    assert_eq!((end(&node), node.partitions.engines().owner.strays()), (Some(Offset(0)), Vec::new()));
     assert!(cluster.has("segment", ".damaged"));
 }
 
@@ -307,7 +307,7 @@ async fn a_log_of_another_cluster_with_the_same_topic_id_is_neither_served_nor_d
     let delta = cluster.erase();
     cluster.tell(&node, delta).await;
     assert!(node.partitions.settle_unnamed().await && cluster.has("segment", ""));
-    assert!(matches!(node.partitions.engines().strays()[0], (LOG, Stray::Foreign(_))));
+    assert!(matches!(node.partitions.engines().owner.strays()[0], (LOG, Stray::Foreign(_))));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -318,7 +318,7 @@ async fn a_failed_deletion_ends_all_replicas_of_the_topic_and_is_repeated() {
     add_record(&node).await;
     let delta = cluster.erase();
     cluster.tell(&node, delta).await;
-    assert!(node.partitions.assigned(|_| true).is_empty() && cluster.has("segment", ""));
+    assert!(node.partitions.assignments.filter(|_| true).is_empty() && cluster.has("segment", ""));
     cluster.failures.deletions.store(false, Ordering::Relaxed);
     tokio::spawn(identities::run(node.partitions.clone()));
     Wait::at_most(Duration::from_secs(60))
@@ -368,7 +368,7 @@ async fn a_served_copy_counts_as_compacted_only_up_to_its_end() {
     cluster.put_value("segment", progress::META_KEY, Progress { upto: Offset(3), request: 5 }.encode()).await;
     let (node, _) = cluster.start_with(false, Orders { serve_copies: vec!["t".into()], ..Orders::default() }).await;
     let partition = node.partitions.get(TOPIC, 0).expect("it is open");
-    let stored = partition.compacted(partition.truncations()).await.expect("readable");
+    let stored = partition.checkpointer.compacted(partition.checkpointer.truncations()).await.expect("readable");
     assert_eq!(stored, Some(Progress { upto: Offset(2), request: 5 }));
 }
 

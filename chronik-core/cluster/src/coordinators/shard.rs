@@ -288,7 +288,7 @@ impl<K: Kind> Shard<K> {
         }
         let mut pause = LOAD_PAUSE_FIRST;
         loop {
-            let repaired = self.partition.damage_list().was_repaired.notified();
+            let repaired = self.partition.health.damage_list().was_repaired.notified();
             let with = |replay: &mut dyn FnMut(&mut K::Machine)| replay(&mut self.lock().coordinator);
             let Err(failure) = loading::load(&self.partition, with).await else { return };
             tracing::error!(

@@ -54,7 +54,7 @@ impl Traffic {
         let used =
             |(total, free): (u64, u64)| Device { total, used: total.saturating_sub(free.saturating_add(soft_deleted)) };
         let engines = partitions.engines();
-        let device = engines.sum_of_disks(engine).or_else(|| engines.device(engine)).map(used);
+        let device = engines.disks.sum(engine).or_else(|| engines.device(engine)).map(used);
         let replica = |partition: &Arc<Partition>| {
             let log = partition.id();
             // The device is that of the default engine.

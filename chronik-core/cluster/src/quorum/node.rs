@@ -10,12 +10,14 @@
 //! - [`sole_voter`]: a group with one voter.
 //! - [`outlier`]: compares this node's clock and storage with those of the others.
 //!
+//! One task owns the node and its parts ([`Persister`], [`PeerLiveness`], [`JoinState`]), so they need no lock.
 //! The node has its own thread, so that serving clients does not delay Raft's heartbeats, and it never blocks: a task
 //! writes to the disk and reports back, and another task calls the listeners ([`super::publisher`]).
 
 mod commits;
 mod controller;
 mod copies;
+mod joining;
 mod large;
 mod members;
 mod messages;
@@ -23,6 +25,8 @@ mod migration;
 mod moves;
 mod older_copy;
 mod outlier;
+mod peer_liveness;
+mod persister;
 mod reply;
 mod sole_voter;
 #[cfg(test)]
@@ -32,9 +36,12 @@ pub use self::older_copy::Evidence;
 
 use self::controller::ControllerState;
 pub use self::copies::Copies;
+use self::joining::JoinState;
 use self::large::Large;
 use self::members::AddressProbes;
 use self::older_copy::Comparisons;
+use self::peer_liveness::PeerLiveness;
+use self::persister::Persister;
 use self::reply::Reply;
 use super::alter_partition;
 use super::controller_client::ControllerClient;
@@ -48,8 +55,8 @@ use chronik_core::metadata::controller::{CoordinatorReplicas, FirstUser};
 use chronik_core::metadata::features::Feature;
 use chronik_core::metadata::in_sync_changes::in_sync_changes;
 use chronik_core::metadata::raft::{
-    Committed, Effect, EntryId, Input, Joining, Kind, Member, MetadataRaft, OpenError, Persist, Progress, RaftError,
-    Recovered, Role, Settings, Snapshot,
+    Committed, Effect, EntryId, Input, Joining, Kind, Member, MetadataRaft, OpenError, Progress, RaftError, Recovered,
+    Role, Settings, Snapshot,
 };
 use chronik_core::metadata::records::{Facts, NotARecord};
 use chronik_core::metadata::requests::{Answer, ForwardedClient, Request};
@@ -65,7 +72,7 @@ use chronik_runtime::metrics::Metrics;
 use chronik_runtime::observer::Observer;
 use chronik_runtime::{Runtime, lock, watch};
 use futures_util::future::BoxFuture;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -187,16 +194,22 @@ pub struct Parts {
     pub observer: Option<Arc<dyn Observer>>,
 }
 
-type Persisting = Pin<Box<dyn Future<Output = Result<u64, DiskError>> + Send>>;
-
-/// This node's member of the Raft group.
-pub struct Node {
-    runtime: Runtime,
+/// What this node decides by while it is the controller.
+struct ControllerSettings {
     session: Duration,
     leader_return_delay: Duration,
     log_comparison_timeout: Duration,
     coordinator_replicas: Vec<CoordinatorReplicas>,
-    disk: Arc<Disk>,
+    first_user: Option<FirstUser>,
+    first_level: fn(&Feature) -> i16,
+    replace_after: Duration,
+}
+
+/// This node's member of the Raft group.
+pub struct Node {
+    runtime: Runtime,
+    settings: ControllerSettings,
+    persister: Persister,
     raft: MetadataRaft,
     /// The metadata image after the last applied entry.
     image: Arc<Image>,
@@ -216,35 +229,19 @@ pub struct Node {
     forwarded: watch::Receiver<Option<Arc<dyn Forwarded>>>,
     is_for_controller: fn(&[u8]) -> bool,
     serving: Runtime,
-    persists: VecDeque<Persist>,
-    persisting: Option<Persisting>,
     large: Large,
     /// The result of the last proposal, which Raft reports immediately.
     proposed: Option<(u64, Result<EntryId, RaftError>)>,
     next_number: u64,
     copies: Copies,
-    /// When the last message of each node arrived, unless its process has exited since.
-    heard: BTreeMap<NodeId, Monotonic>,
-    lost: LostNodes,
+    peers: PeerLiveness,
     last_leader: Option<NodeId>,
-    /// The leader counts as lost after this time without a message.
-    silence_max: Duration,
-    silent_since: Option<Monotonic>,
-    joining: bool,
-    is_older_copy: bool,
+    join: JoinState,
     starts: Starts,
     outlier: outlier::OutlierDetector,
     comparisons: Comparisons,
     awaits_voters: bool,
-    first_user: Option<FirstUser>,
-    first_level: fn(&Feature) -> i16,
-    replaces: bool,
-    join_at: Monotonic,
-    refusal: Option<String>,
-    /// See [`QuorumStatus::lacks_only_copy`].
-    lacks_only_copy: bool,
     address_probes: AddressProbes,
-    replace_after: Duration,
     metrics: Arc<Metrics>,
     observer: Option<Arc<dyn Observer>>,
     /// The node must end for this reason.
@@ -266,11 +263,16 @@ impl Node {
         let outlier = outlier::OutlierDetector::new(&parts);
         let raft = MetadataRaft::open(now, parts.own, parts.settings, seed, parts.recovered, Default::default())?;
         let mut node = Self {
-            session: parts.session,
-            leader_return_delay: parts.leader_return_delay,
-            log_comparison_timeout: parts.log_comparison_timeout,
-            coordinator_replicas: [&parts.coordinator_replicas[..], &[parts.registry_replicas]].concat(),
-            disk: parts.disk,
+            settings: ControllerSettings {
+                session: parts.session,
+                leader_return_delay: parts.leader_return_delay,
+                log_comparison_timeout: parts.log_comparison_timeout,
+                coordinator_replicas: [&parts.coordinator_replicas[..], &[parts.registry_replicas]].concat(),
+                first_user: parts.first_user,
+                first_level: parts.first_level,
+                replace_after: parts.replace_after,
+            },
+            persister: Persister::new(parts.disk),
             raft,
             image: Arc::new(image),
             defaults: parts.defaults,
@@ -291,31 +293,18 @@ impl Node {
             serving: parts.serving,
             observer: parts.observer,
             failed: None,
-            persists: VecDeque::new(),
-            persisting: None,
             large,
             proposed: None,
             next_number: 1,
             copies: Copies::default(),
-            heard: BTreeMap::new(),
-            lost: LostNodes::default(),
+            peers: PeerLiveness::new(silence_max, now),
             last_leader: None,
-            silence_max,
-            silent_since: Some(now),
-            joining: parts.joining || is_older_copy,
-            is_older_copy,
+            join: JoinState::new(parts.joining, is_older_copy, parts.replaces),
             starts: parts.starts,
             outlier,
             comparisons: Comparisons::default(),
             awaits_voters: parts.awaits_voters,
-            first_user: parts.first_user,
-            first_level: parts.first_level,
-            replaces: parts.replaces,
-            join_at: now,
-            refusal: None,
-            lacks_only_copy: false,
             address_probes: AddressProbes::default(),
-            replace_after: parts.replace_after,
             metrics: parts.metrics,
         };
         node.publisher.push(Update { image: node.image.clone(), delta: Delta::default(), answers: Vec::new() });
@@ -332,7 +321,7 @@ impl Node {
         Box::pin(async move {
             let ended = self.run_until_closed().await;
             if let Err(NodeError::OlderCopy { .. }) = ended {
-                self.disk.change_directory_id().await?;
+                self.persister.disk.change_directory_id().await?;
             }
             ended
         })
@@ -347,16 +336,9 @@ impl Node {
             self.report()?;
             self.persist_next();
             let (runtime, deadline) = (self.runtime.clone(), self.raft.deadline());
-            let persisted = async {
-                match &mut self.persisting {
-                    Some(persisting) => persisting.await,
-                    None => std::future::pending().await,
-                }
-            };
             tokio::select! {
                 biased;
-                persisted = persisted => {
-                    self.persisting = None;
+                persisted = self.persister.written() => {
                     lock(&self.controller_client.confirmation).metadata_write_ends(self.now());
                     let number = persisted?;
                     self.raft.handle(self.runtime.monotonic(), Input::Persisted { number });
@@ -395,16 +377,15 @@ impl Node {
     }
 
     fn persist_next(&mut self) {
-        if self.persisting.is_some() {
+        if self.persister.is_writing() {
             return;
         }
         if let Some(observer) = &self.observer {
-            observer.metadata_persists(!self.persists.is_empty());
+            observer.metadata_persists(self.persister.has_waiting());
         }
-        if let Some(persist) = self.persists.pop_front() {
-            let (disk, now) = (self.disk.clone(), self.runtime.wall());
+        if self.persister.has_waiting() {
+            self.persister.begin(self.runtime.wall());
             lock(&self.controller_client.confirmation).metadata_write_begins(self.now());
-            self.persisting = Some(Box::pin(async move { disk.persist(&persist, now).await.map(|()| persist.number) }));
         }
     }
 
@@ -417,7 +398,7 @@ impl Node {
             match effect {
                 Effect::Send { to, .. } if !self.is_compared_with(to) => {}
                 Effect::Send { to, message } => self.transport.send(to, Message::Raft(message)),
-                Effect::Persist(persist) => self.persists.push_back(*persist),
+                Effect::Persist(persist) => self.persister.push(*persist),
                 Effect::Apply(entries) => self.apply(entries)?,
                 Effect::Install(snapshot) => self.install(&snapshot)?,
                 Effect::Proposed { number, at } => self.proposed = Some((number, Ok(at))),
@@ -474,7 +455,7 @@ impl Node {
             log_unfenced(&self.image, &image);
         }
         self.image = Arc::new(image);
-        self.joining &= !self.raft.membership().configuration.contains(self.raft.own().id());
+        self.join.is_joining &= !self.raft.membership().configuration.contains(self.raft.own().id());
         self.store_cluster_id();
         self.publisher.push(Update { image: self.image.clone(), delta, answers });
         self.raft.handle(self.now(), Input::Applied { index: last });
@@ -490,7 +471,7 @@ impl Node {
         self.image = Arc::new(image);
         self.store_cluster_id();
         self.set_peers();
-        self.joining &= !self.raft.membership().configuration.contains(self.raft.own().id());
+        self.join.is_joining &= !self.raft.membership().configuration.contains(self.raft.own().id());
         self.publisher.push(Update { image: self.image.clone(), delta, answers: Vec::new() });
         self.raft.handle(self.now(), Input::Applied { index: snapshot.at.index });
         Ok(())
@@ -503,7 +484,7 @@ impl Node {
             return;
         }
         self.transport.set_cluster_id(&id);
-        let disk = self.disk.clone();
+        let disk = self.persister.disk.clone();
         self.runtime.spawn(async move {
             if let Err(why) = disk.set_cluster_id(id).await {
                 // The next process reads the id from the metadata instead, a little later.
@@ -529,38 +510,24 @@ impl Node {
         self.hand_over_if_unwritable();
         self.hand_over_if_demoted();
         // The node was unregistered and has been started again.
-        self.joining |= self.transport.is_removed();
-        if self.joining && self.join_at <= now {
-            self.join_at = now + Duration::from_secs(1);
+        self.join.is_joining |= self.transport.is_removed();
+        if self.join.poll_request(now) {
             // Only the leader accepts the request.
-            let requested = Joining { member: self.raft.own().clone(), replaces: self.replaces };
+            let requested = Joining { member: self.raft.own().clone(), replaces: self.join.replaces };
             let body: Bytes = [&[ASK_TO_JOIN], &requested.to_bytes()[..]].concat().into();
             for peer in &self.configured {
                 self.transport.send(peer.node, Message::Ask { number: 0, body: body.clone() });
             }
         }
-        if !self.joining {
-            (self.refusal, self.is_older_copy) = (None, false);
-        }
-        self.lost.retain(|node| self.image.broker(node).is_some() && !self.transport.is_up(node));
+        self.peers.lost.retain(|node| self.image.broker(node).is_some() && !self.transport.is_up(node));
         self.publish();
         Ok(())
-    }
-
-    /// Whether this node is the leader or has recently heard from it. A learner never starts an election, so Raft does
-    /// not detect this.
-    fn has_leader_contact(&self) -> bool {
-        let heard = |leader: NodeId| {
-            let heard = self.heard.get(&leader).copied().unwrap_or_default();
-            leader == self.raft.own().node() || self.now().0.saturating_sub(heard.0) < self.silence_max
-        };
-        self.raft.role().leader.is_some_and(heard)
     }
 
     /// Updates the published status.
     fn publish(&mut self) {
         let now = self.now();
-        self.silent_since = if self.has_leader_contact() { None } else { self.silent_since.or(Some(now)) };
+        let silent_since = self.peers.check_leader(self.raft.own().node(), self.raft.role().leader, now);
         let membership = self.raft.membership();
         let members = membership.members.iter().filter(|member| membership.configuration.contains(member.id()));
         let members = members.map(|member| (member.clone(), membership.configuration.is_voter(member.id())));
@@ -570,12 +537,12 @@ impl Node {
             progress: self.raft.progress(),
             last_index: self.raft.last_index(),
             committed: self.raft.committed(),
-            silent_since: self.silent_since,
-            refusal: self.refusal.clone(),
-            lacks_only_copy: self.refusal.is_some() && self.lacks_only_copy,
-            is_older_copy: self.is_older_copy,
+            silent_since,
+            refusal: self.join.refusal().cloned(),
+            lacks_only_copy: self.join.lacks_only_copy(),
+            is_older_copy: self.join.is_older_copy,
             applied_by_all: self.applied_by_all(),
-            lost: self.lost.clone(),
+            lost: self.peers.lost.clone(),
             earlier_releases: self.blocking_releases(),
         });
     }

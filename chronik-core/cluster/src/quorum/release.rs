@@ -50,7 +50,7 @@ impl ReleaseTask {
                 })
             };
             let released = release.update(now, all.iter().filter(is_doubtful).map(|partition| partition.id()));
-            all.iter().for_each(|partition| partition.set_released(released.contains(&partition.id())));
+            all.iter().for_each(|partition| partition.listed.set_released(released.contains(&partition.id())));
             match (std::mem::replace(&mut count, released.len()), count) {
                 (0, 1..) => tracing::warn!(
                     "this node gets no new metadata, and other nodes may lead {count} of its partitions: it refuses their \

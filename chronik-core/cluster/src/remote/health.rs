@@ -244,7 +244,7 @@ impl Remote {
         let (image, now) = (self.metadata.image(), self.runtime.monotonic());
         let partitions = self.led(&image).filter_map(|(log, _)| {
             let replica = self.partitions.get(log.topic, log.partition)?;
-            let (pointer, state) = (replica.tier()?, replica.log_state());
+            let (pointer, state) = (replica.tier.pointer()?, replica.log_state());
             let mut waiting = plan::only_local(replica.log().segmented()?.segments(), pointer.floor());
             waiting.retain(|segment| segment.sealed);
             let due_since = lock(&self.health.known).due.get(&log).map_or(now, |(_, since)| *since);

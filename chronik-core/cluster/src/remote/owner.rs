@@ -112,7 +112,7 @@ impl Remote {
         let image = self.metadata.image();
         let mut rules = Rules::of(&image, log)?;
         if let Some(partition) = rules.tier.and_then(|_| self.partitions.get(log.topic, log.partition)) {
-            partition.trims().generation.store(image.ownership().generation(), Ordering::Relaxed);
+            partition.tier.trims().generation.store(image.ownership().generation(), Ordering::Relaxed);
         }
         if let Some(tiering) = &mut rules.tiering
             && !self.may_trim(image.partition(log.topic, log.partition).map_or(&[], |it| &it.isr))

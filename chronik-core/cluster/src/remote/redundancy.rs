@@ -214,13 +214,13 @@ impl Leading {
                 runtime.sleep(PAUSE).await;
                 continue;
             };
-            let trims = partition.trims().clone();
+            let trims = partition.tier.trims().clone();
             let waiting = *lock(&trims.waiting);
             let before = pointer();
             let mut outcome = Ok(());
             if let Some(wanted) = waiting {
                 outcome = Box::pin(self.extend_redundancy(&partition, wanted)).await;
-                partition.wake_maintenance();
+                partition.listed.wake_maintenance();
             }
             let local_start = partition.log_state().start;
             let deletion = match (&outcome, before) {
@@ -248,11 +248,11 @@ impl Leading {
 
     /// Extends the redundant range towards `wanted`.
     async fn extend_redundancy(&self, partition: &Partition, wanted: Offset) -> Result<(), RemoteError> {
-        let mut redundancy = partition.trims().redundancy.lock().await;
+        let mut redundancy = partition.tier.trims().redundancy.lock().await;
         self.check_leads(partition)?;
         let term = Term { epoch: self.epoch, generation: self.remote.metadata.image().ownership().generation() };
         let Some(pointer) = self.rules()?.tier else {
-            *lock(&partition.trims().waiting) = None;
+            *lock(&partition.tier.trims().waiting) = None;
             return Ok(());
         };
         let read_at = self.remote.runtime.monotonic();

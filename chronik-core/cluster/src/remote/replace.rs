@@ -94,7 +94,7 @@ impl Leading {
     ) -> Result<(), RemoteError> {
         // Each attempt has its own keys.
         let stamp = || Stamp { epoch: self.epoch, version, nonce: self.remote.runtime.seed() };
-        let mut redundancy = partition.trims().redundancy.lock().await;
+        let mut redundancy = partition.tier.trims().redundancy.lock().await;
         redundancy.end = redundancy.end.min(offsets.start);
         drop(redundancy);
         self.may_have_orphans.store(true, Ordering::Relaxed);

@@ -11,14 +11,14 @@ impl Remote {
     /// Reads the record at `offset` from the store. Returns the failure, and the end of the records that are lost with this one
     /// if an object is missing or damaged. `None` if the record is readable, or is not in the store.
     pub async fn why_unreadable(&self, partition: &Partition, offset: Offset) -> Option<(RemoteError, Option<Offset>)> {
-        let Source::Remote(head) = partition.source(offset) else { return None };
+        let Source::Remote(head) = partition.tier.source(offset) else { return None };
         let why = self.reads.read(partition.id(), head, offset, None).await.err()?;
         if !why.is_loss() {
             return Some((why, None));
         }
         let end = self.end_of_loss(partition.id(), &head, offset).await;
         // Retention may have deleted the object meanwhile, or the sweep a manifest that was replaced.
-        if partition.source(offset) != Source::Remote(head) {
+        if partition.tier.source(offset) != Source::Remote(head) {
             return None;
         }
         Some(match end {

@@ -80,7 +80,7 @@ pub(super) async fn run(repairs: &Repairs, id: LogId, known: Entry) {
         }
     }
     if partition.is_none() && matches!(state, None | Some(Unrepaired::Refilling)) {
-        repairs.partitions.retry_now(id);
+        repairs.partitions.offline.retry_now(id);
     }
 }
 
@@ -126,7 +126,7 @@ impl<'a> Attempt<'a> {
         let condition = match &self.partition {
             None => Condition::Unrecovered,
             Some(partition) if !partition.has_failed() => Condition::Online,
-            Some(partition) if partition.needs_refill() => Condition::Stopped,
+            Some(partition) if partition.health.needs_refill() => Condition::Stopped,
             Some(_) => return Err(WalError::Closed),
         };
         self.take_steps(condition, self.sources().await?, damage).await
@@ -191,7 +191,8 @@ impl<'a> Attempt<'a> {
         let first_end = damage.first()?.offsets.end;
         let is_uploaded = self.partition.as_ref().is_some_and(|partition| {
             let status = partition.stored_status();
-            status.leads && partition.tier().is_some_and(|tier| first_end <= tier.floor().min(status.high_watermark))
+            status.leads
+                && partition.tier.pointer().is_some_and(|tier| first_end <= tier.floor().min(status.high_watermark))
         });
         let last_end = damage.last()?.offsets.end;
         let is_uncommitted = self.partition.as_ref().is_some_and(|it| it.stored_status().high_watermark < last_end);
@@ -232,7 +233,7 @@ impl<'a> Attempt<'a> {
     /// Lets clients read the records below `end` from the object store. `None` if that has lost some.
     async fn trim(&self, end: Offset) -> Result<Option<Unrepaired>, WalError> {
         let partition = self.partition.as_ref().ok_or(WalError::Closed)?;
-        let tier = partition.tier().ok_or(WalError::Closed)?;
+        let tier = partition.tier.pointer().ok_or(WalError::Closed)?;
         match self.read_from_store(tier.head, partition.log_state().start.max(tier.start)..end).await {
             Ok(()) => partition.trim(end).await.map(|_| Some(Unrepaired::InProgress)),
             Err(why) if why.is_loss() => Ok(None),
@@ -264,7 +265,7 @@ impl<'a> Attempt<'a> {
         if !partition.has_failed() || repairable(&*self.stored.log).is_some() || !self.known.is_corrupt {
             return None;
         }
-        partition.set_damaged();
+        partition.health.set_damaged();
         if self.others_in_sync().is_empty() {
             return None;
         }

@@ -29,7 +29,7 @@ impl Repairs {
         if let Order::GiveUpDisk { node, path, .. } = order
             && *node == self.node.0
         {
-            let state = self.partitions.engines().disk_state();
+            let state = self.partitions.engines().disks.state();
             let is_on_disk = |log: LogId| {
                 let state = state.as_ref()?;
                 let disk = state.find(path)?.1.filter(|disk| !state.is_online(*disk))?;

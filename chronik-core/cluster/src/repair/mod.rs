@@ -67,7 +67,7 @@ pub struct Repairs {
 impl Repairs {
     /// The log of an assigned replica.
     fn stored(&self, id: LogId) -> Option<StoredLog> {
-        let log = self.partitions.engines().paired_log(id).filter(|_| self.partitions.is_assigned(id))?;
+        let log = self.partitions.engines().paired_log(id).filter(|_| self.partitions.assignments.contains(id))?;
         let engines = self.partitions.engines().clone();
         Some(StoredLog { id, log, runtime: self.runtime.clone(), engines, is_background: false, is_stale_copy: false })
     }

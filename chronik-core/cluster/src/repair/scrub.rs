@@ -41,10 +41,10 @@ struct Saved {
 pub async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
     let engines = repairs.partitions.engines();
     let list = repairs.list();
-    let mut saved: Saved = engines.read_state_file(SCRUB).await.unwrap_or_default();
-    if engines.is_state_file_damaged(SCRUB) {
+    let mut saved: Saved = engines.state_files.read(SCRUB).await.unwrap_or_default();
+    if engines.state_files.is_damaged(SCRUB) {
         // A new pass begins, and finds the damaged records again.
-        let _is_repeated_below = engines.write_state_file(SCRUB, &saved).await;
+        let _is_repeated_below = engines.state_files.write(SCRUB, &saved).await;
     }
     *lock(&repairs.checked_at) = saved.checked_at_ms.map(Timestamp);
     saved.damaged.iter().for_each(|at| list.report(at.log(), Offset(at.offset), false));
@@ -82,8 +82,8 @@ pub async fn run(repairs: Arc<Repairs>, rate: u64, interval: Duration) {
         }
         // After a failure, the next start repeats a part of the pass.
         let present = serde_json::to_value(&saved).ok();
-        if (present != written || engines.is_state_file_damaged(SCRUB))
-            && engines.write_state_file(SCRUB, &saved).await.is_ok()
+        if (present != written || engines.state_files.is_damaged(SCRUB))
+            && engines.state_files.write(SCRUB, &saved).await.is_ok()
         {
             written = present;
         }
@@ -106,8 +106,10 @@ struct Check<'a> {
 impl Check<'_> {
     async fn step(&self, from: Option<Position>) -> Step {
         let (table, mut step) = (&self.repairs.partitions, Step::default());
-        let mut replicas = table.assigned(|id| self.topic.is_none_or(|topic| topic == id.topic));
-        replicas.retain(|it| table.engines().stored(&it.storage).is_none_or(|it| it.survives != Survives::Nothing));
+        let mut replicas = table.assignments.filter(|id| self.topic.is_none_or(|topic| topic == id.topic));
+        replicas.retain(|it| {
+            table.engines().registry.stored(&it.storage).is_none_or(|it| it.survives != Survives::Nothing)
+        });
         step.total_bytes =
             replicas.iter().filter_map(|it| self.repairs.stored(it.id)).map(|it| it.log.state().bytes).sum();
         for replica in replicas.iter().filter(|it| from.as_ref().is_none_or(|from| from.log() <= it.id)) {
@@ -116,7 +118,7 @@ impl Check<'_> {
             let outcome = task.attempt(self.check(replica.id, &replica.topic, at, &mut step)).await;
             match outcome.unwrap_or_else(|panicked| Err(WalError::Io(Cause::new(panicked)))) {
                 Ok(()) if step.next.is_some() => return step,
-                Err(why) if table.is_assigned(replica.id) => {
+                Err(why) if table.assignments.contains(replica.id) => {
                     step.unchecked.push(format!("{}-{}: {}", replica.topic, replica.id.partition, with_causes(&why)));
                 }
                 Ok(()) | Err(_) => {}
@@ -126,7 +128,7 @@ impl Check<'_> {
             *lock(&self.repairs.checked_at) = Some(self.repairs.runtime.wall());
             // The operator has followed the remedy.
             if self.rate.is_none() {
-                table.engines().forget_replaced_state_files();
+                table.engines().state_files.forget_replaced();
                 table.forget_lost_records().await;
                 table.totals().aborted.change(table.engines(), Vec::clear).await;
             }

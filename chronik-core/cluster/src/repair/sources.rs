@@ -48,13 +48,13 @@ pub async fn offer_stale_copy(
 ) -> Result<StaleCopyOffer, WalError> {
     let (id, engines) = (from.log(), repairs.partitions.engines().clone());
     let logs = Copies::of(&engines, id);
-    let has_stale_copies = repairs.partitions.is_assigned(id) && logs.listed().len() + logs.former().len() > 1;
+    let has_stale_copies = repairs.partitions.assignments.contains(id) && logs.listed().len() + logs.former().len() > 1;
     let Listing { copies, unexamined } = if has_stale_copies { logs.list().await } else { Listing::default() };
     let spares = Vec::from_iter(copies.iter().filter(|it| it.kind == Kind::StaleCopy && it.is_readable && it.is_own));
     let serving = logs.serving().map(|log| log.location);
     let has_failed =
         |location| Some(&location) != serving.as_ref() && unexamined.iter().any(|(other, _)| *other == location);
-    let offline_disk = engines.disk_state().and_then(|state| {
+    let offline_disk = engines.disks.state().and_then(|state| {
         let disk =
             state.disks.keys().copied().find(|disk| !state.is_online(*disk) || has_failed(LogLocation::Disk(*disk)))?;
         state.path(disk).map(str::to_owned)

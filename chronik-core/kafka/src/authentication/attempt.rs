@@ -82,7 +82,7 @@ impl Attempt {
     /// Returns the next state and the answer, which is empty if the client expects none.
     pub async fn process(self, exchange: Exchange, token: &[u8]) -> (State, Result<Encoded, Close>) {
         let began = self.broker.runtime.monotonic();
-        let authentication = &self.broker.authentication;
+        let authentication = &self.broker.security.authentication;
         let validator = authentication.validator(&self.connection.listener.config.name);
         let kerberos = authentication.kerberos(&self.connection.listener.config.name);
         let (address, until) = (self.connection.peer.ip(), self.until);
@@ -128,7 +128,7 @@ impl Attempt {
         let (broker, principal) = (&*self.broker, &client.identity.principal);
         let is_kerberos = self.mechanism == SaslMechanism::Gssapi;
         broker.metrics.authentications.one();
-        if broker.audit.wants(Kind::Other, Outcome::Allowed) {
+        if broker.security.audit.wants(Kind::Other, Outcome::Allowed) {
             let reason = match is_kerberos {
                 // Several principals can have the same user.
                 true => Some(format!("as the Kerberos principal {claimed}").into()),
@@ -136,7 +136,7 @@ impl Attempt {
             };
             let (outcome, api) = (Outcome::Allowed, SaslAuthenticateRequest::NAME);
             let event = authentication_event(&self.connection, &client.identity, api, outcome, reason);
-            broker.audit.record(event);
+            broker.security.audit.record(event);
         }
         match client.has_old_password {
             // Without the port, so that the same client causes the same line.
@@ -168,7 +168,7 @@ impl Attempt {
             Some(was) if was.principal != client.principal => Err(AuthenticationError::OtherPrincipal),
             Some(_) => Ok(()),
             None => {
-                let connections = &self.broker.authentication.user_connections;
+                let connections = &self.broker.security.authentication.user_connections;
                 Ok(self.connection.count_user(connections, &client.principal)?)
             }
         }

@@ -23,9 +23,9 @@ pub(super) fn record(
         AuthenticationError::SessionExpired => metrics.sessions_expired.one(),
         _ => metrics.authentication_failures.one(),
     }
-    if broker.audit.wants(Kind::Other, Outcome::Denied) {
+    if broker.security.audit.wants(Kind::Other, Outcome::Denied) {
         let reason = Some(why.to_string().into());
-        broker.audit.record(authentication_event(connection, claimed, api, Outcome::Denied, reason));
+        broker.security.audit.record(authentication_event(connection, claimed, api, Outcome::Denied, reason));
     }
     let (listener, name) = (&*connection.listener.config.name, &*claimed.principal.name);
     let user = &name[..name.floor_char_boundary(100)];

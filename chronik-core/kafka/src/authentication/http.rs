@@ -130,12 +130,12 @@ impl HttpLogins {
     ) -> Result<Authenticated, AuthenticationError> {
         let began = broker.runtime.monotonic();
         let connection = ConnectionContext::new(self.listener.clone(), peer, 0);
-        let validator = broker.authentication.validator(&self.model);
-        let until = began + broker.authentication.unauthenticated_connections.within();
+        let validator = broker.security.authentication.validator(&self.model);
+        let until = began + broker.security.authentication.unauthenticated_connections.within();
         let mut client = Peer { address: peer.ip(), validator, kerberos: None, user: String::new(), until };
         let (method, checked) = match message {
             Ok((method, exchange, message)) => {
-                (method, exchange.next(&broker.authentication, &mut client, &message).await)
+                (method, exchange.next(&broker.security.authentication, &mut client, &message).await)
             }
             Err(why) => (AuthenticationMethod::None, Err(why)),
         };
@@ -199,9 +199,9 @@ fn plain(user: &str, password: &str) -> Message {
 
 pub(super) fn record(broker: &Broker, connection: &ConnectionContext, client: &Authenticated) {
     broker.metrics.authentications.one();
-    if broker.audit.wants(Kind::Other, Outcome::Allowed) {
+    if broker.security.audit.wants(Kind::Other, Outcome::Allowed) {
         let reason = client.has_old_password.then(|| "with the old password, which is still valid".into());
-        broker.audit.record(authentication_event(connection, &client.identity, API, Outcome::Allowed, reason));
+        broker.security.audit.record(authentication_event(connection, &client.identity, API, Outcome::Allowed, reason));
     }
     if client.has_old_password {
         tracing::info!(

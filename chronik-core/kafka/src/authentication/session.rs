@@ -77,7 +77,7 @@ impl Session {
     /// The session of a new connection; `None` if the listener does not use SASL.
     pub fn begin(broker: &Arc<Broker>, connection: &Arc<ConnectionContext>) -> Option<Self> {
         connection.listener.config.sasl.is_on().then(|| Self {
-            unauthenticated: Some(broker.authentication.unauthenticated_connections.enter()),
+            unauthenticated: Some(broker.security.authentication.unauthenticated_connections.enter()),
             broker: broker.clone(),
             connection: connection.clone(),
             requests: 0,
@@ -226,7 +226,7 @@ impl Session {
         };
         let (sender, next) = oneshot::channel();
         self.next = Some(next);
-        let unauthenticated_connections = &self.broker.authentication.unauthenticated_connections;
+        let unauthenticated_connections = &self.broker.security.authentication.unauthenticated_connections;
         let until = match &self.unauthenticated {
             Some(Ok(unauthenticated)) => unauthenticated.until(),
             _ => self.broker.runtime.monotonic() + unauthenticated_connections.within(),

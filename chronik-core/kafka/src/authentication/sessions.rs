@@ -157,7 +157,8 @@ pub async fn find(broker: &Broker, cookie: &str) -> Result<Option<Identity>, Ses
         let caught_up = async { images.wait_for(knows).await.is_ok() };
         if !matches!(broker.runtime.timeout(BEHIND_WAIT, caught_up).await, Ok(true)) {
             // The cookie may also be from before a restore, whose positions this cluster has not reached.
-            let _permit = broker.authentication.session_questions.try_acquire().or(Err(SessionError::Behind))?;
+            let _permit =
+                broker.security.authentication.session_questions.try_acquire().or(Err(SessionError::Behind))?;
             let request = EndSession { id, dry_run: true };
             let exists = ask(broker, &request, BEHIND_WAIT, || at_controller::end(broker, request.clone())).await;
             return if matches!(exists, Ok(false)) { Ok(None) } else { Err(SessionError::Behind) };
@@ -183,9 +184,15 @@ pub async fn end(
     let (Some((id, _)), Some(identity)) = (parse(broker, cookie), find(broker, cookie).await?) else { return Ok(()) };
     let request = EndSession { id, dry_run: false };
     ask(broker, &request, CHANGE_WITHIN, || at_controller::end(broker, request.clone())).await?;
-    if broker.audit.wants(Kind::Other, Outcome::Allowed) {
+    if broker.security.audit.wants(Kind::Other, Outcome::Allowed) {
         let connection = ConnectionContext::new(listener.clone(), peer, 0);
-        broker.audit.record(authentication_event(&connection, &identity, "HttpLogout", Outcome::Allowed, None));
+        broker.security.audit.record(authentication_event(
+            &connection,
+            &identity,
+            "HttpLogout",
+            Outcome::Allowed,
+            None,
+        ));
     }
     Ok(())
 }

@@ -170,7 +170,7 @@ impl CallerRequests {
     }
 
     fn pause_of(&self, api_key: i16) -> Option<Duration> {
-        let quotas = self.broker.quotas.generation()?;
+        let quotas = self.broker.security.quotas.generation()?;
         let now = self.broker.runtime.monotonic();
         let pause = self.broker.callers.pauses.of(self.pause_key(api_key), now);
         let pause = lock(&pause);
@@ -179,7 +179,7 @@ impl CallerRequests {
 
     pub fn remember_pause(&self, api_key: i16, throttle_time_ms: i32) {
         let Ok(millis @ 1..) = u64::try_from(throttle_time_ms) else { return };
-        let Some(quotas) = self.broker.quotas.generation() else { return };
+        let Some(quotas) = self.broker.security.quotas.generation() else { return };
         let now = self.broker.runtime.monotonic();
         let pause = self.broker.callers.pauses.of(self.pause_key(api_key), now);
         let mut pause = lock(&pause);

@@ -93,6 +93,7 @@ impl Session {
         }
     }
 
+    #[cfg(test)]
     pub(super) fn rank_of(&self, target: &Target) -> Option<u64> {
         self.ranks.get(&(target.topic.clone(), target.partition)).copied()
     }

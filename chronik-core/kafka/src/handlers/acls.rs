@@ -24,7 +24,7 @@ use std::collections::BTreeMap;
 /// Checks the client's right, and whether there is anything to ask about.
 fn check(call: &Call, operation: Operation) -> Result<(), CodeAndMessage> {
     call.require_with_message(operation, Resource::Cluster).map_err(|(code, words)| with_message(code, words))?;
-    if !call.broker.authorizer.uses_acls() {
+    if !call.broker.security.authorizer.uses_acls() {
         return Err(with_message(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured."));
     }
     Ok(())

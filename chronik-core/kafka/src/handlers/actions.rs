@@ -19,11 +19,11 @@ pub(super) type Asked = (&'static str, String);
 /// Records a request that is refused as a whole.
 pub(super) fn refused(call: &Call, mut asked: impl ExactSizeIterator<Item = Asked>, (code, message): &CodeAndMessage) {
     let outcome = Outcome::of(ErrorCode(*code) != ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-    if call.broker.audit.wants(Kind::Other, outcome)
+    if call.broker.security.audit.wants(Kind::Other, outcome)
         && let Some((name, target)) = asked.next()
     {
         let action = Action { name, target: and_more(target, asked.len()), result: result(*code, message.as_ref()) };
-        call.broker.audit.record_action(request_event(&call.context, None, outcome, None), action);
+        call.broker.security.audit.record_action(request_event(&call.context, None, outcome, None), action);
     }
 }
 
@@ -57,7 +57,7 @@ impl<'a> Actions<'a> {
     }
 
     fn keep(&mut self, mut actions: impl Iterator<Item = Action>) {
-        if self.call.broker.audit.wants(Kind::Other, Outcome::Allowed) {
+        if self.call.broker.security.audit.wants(Kind::Other, Outcome::Allowed) {
             self.actions = actions.by_ref().take(EVENTS_MAX).collect();
             self.further = actions.count();
         }
@@ -71,7 +71,7 @@ impl Drop for Actions<'_> {
         }
         for action in self.actions.drain(..) {
             let event = request_event(&self.call.context, None, Outcome::Allowed, None);
-            self.call.broker.audit.record_action(event, action);
+            self.call.broker.security.audit.record_action(event, action);
         }
     }
 }

@@ -35,10 +35,10 @@ async fn add(call: &Call, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorC
     let AddOffsetsToTxnRequest { transactional_id: id, group_id, producer_id, producer_epoch } = request;
     check_id(call, id)?;
     call.require(Operation::Read, Resource::Group(group_id))?;
-    call.broker.transactions.find(id)?;
-    if !call.broker.groups.topic_exists() {
+    call.broker.coordinators.transactions.find(id)?;
+    if !call.broker.coordinators.groups.topic_exists() {
         // The group has no members, so nobody has looked up its coordinator. The lookup creates the topic.
-        call.broker.groups.coordinator(group_id, call.broker.runtime.monotonic() + READY_TIMEOUT).await?;
+        call.broker.coordinators.groups.coordinator(group_id, call.broker.runtime.monotonic() + READY_TIMEOUT).await?;
     }
     let image = call.broker.metadata.image();
     let topic = image.topic(CONSUMER_OFFSETS).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
@@ -48,5 +48,5 @@ async fn add(call: &Call, request: &AddOffsetsToTxnRequest) -> Result<(), ErrorC
     if late_requests::is_late(call, Kind::AddOffsets, id, producer) {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
-    call.broker.transactions.adder().add_for_client(id, producer, partitions).await
+    call.broker.coordinators.transactions.adder().add_for_client(id, producer, partitions).await
 }

@@ -36,7 +36,7 @@ impl Handler for AddPartitionsToTxnRequest {
             return Reply::Now(AddPartitionsToTxnResponse { error_code: code.0, ..Default::default() });
         }
         Reply::later(async move {
-            let adder = call.broker.transactions.adder();
+            let adder = call.broker.coordinators.transactions.adder();
             let all = self.transactions.into_iter().map(|transaction| adder.carry_out(transaction));
             AddPartitionsToTxnResponse { results_by_transaction: join_all(all).await, ..Default::default() }
         })
@@ -66,6 +66,6 @@ async fn add(call: &Call, request: &AddPartitionsToTxnRequest) -> Result<(), Vec
         return Err(refuse(ErrorCode::CONCURRENT_TRANSACTIONS));
     }
     let named = topics.iter().flat_map(|topic| topic.partitions.iter().map(|at| (&*topic.name, *at)));
-    let added = call.broker.transactions.adder().add_for_client(id, producer, named.collect()).await;
+    let added = call.broker.coordinators.transactions.adder().add_for_client(id, producer, named.collect()).await;
     added.map_err(refuse)
 }

@@ -111,7 +111,7 @@ pub(crate) async fn apply<T: Send + 'static>(
     let names_super_users = names(SUPER_USERS);
     let super_users = match names_super_users || NEED_ALTER.into_iter().any(names) {
         true if !call.shows(Operation::Alter, Resource::Cluster) => SuperUsers::Unchanged,
-        _ if call.broker.authorizer.depends_on_metadata() => SuperUsers::NotEmpty,
+        _ if call.broker.security.authorizer.depends_on_metadata() => SuperUsers::NotEmpty,
         _ => SuperUsers::Any,
     };
     let resources: Vec<AlterResource> = allowed.iter().map(|alteration| alteration.resource.clone()).collect();
@@ -143,7 +143,7 @@ pub(crate) async fn apply<T: Send + 'static>(
 
 /// Records changed configurations in the audit log, and the refusal to change super users or to drain.
 fn record(call: &Call, reply: &AlterConfigsReply, changes: Vec<ConfigChange>) {
-    let log = &*call.broker.audit;
+    let log = &*call.broker.security.audit;
     if reply.iter().any(|(_, outcome)| {
         matches!(outcome, Err(AlterConfigError::SuperUsersNeedAlter | AlterConfigError::MovesNeedAlter(_)))
     }) {

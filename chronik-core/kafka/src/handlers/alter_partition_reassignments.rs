@@ -41,7 +41,7 @@ impl Handler for AlterPartitionReassignmentsRequest {
             })
             .collect();
         Reply::exclusive(async move {
-            let damage = KnownDamage::collect(&call.broker.repairs, &requested).await;
+            let damage = KnownDamage::collect(&call.broker.replicas.repairs, &requested).await;
             let decided = call.broker.metadata.propose_infallible::<_, Infallible>(move |image| {
                 decide(image, requested, &damage, allow_replication_factor_change)
             });

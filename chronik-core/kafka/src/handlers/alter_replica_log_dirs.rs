@@ -24,7 +24,7 @@ impl Handler for AlterReplicaLogDirsRequest {
                     wanted.entry(topic.name).or_default().extend(paths);
                 }
             }
-            let disks = call.broker.disks.report();
+            let disks = call.broker.replicas.disks.report();
             let mut results = Vec::new();
             for (topic_name, paths) in wanted {
                 let mut partitions = Vec::new();
@@ -38,7 +38,7 @@ impl Handler for AlterReplicaLogDirsRequest {
                 }
                 results.push(AlterReplicaLogDirTopicResult { topic_name, partitions });
             }
-            if is_allowed && let Err(why) = call.broker.disks.record().await {
+            if is_allowed && let Err(why) = call.broker.replicas.disks.record().await {
                 tracing::warn!("moves between disks were ordered, but {why}");
                 let all = results.iter_mut().flat_map(|topic| &mut topic.partitions);
                 for ordered in all.filter(|it| it.error_code == ErrorCode::NONE.0) {
@@ -65,7 +65,7 @@ fn order(broker: &Broker, disk: Option<&DiskReport>, topic: &str, partition: i32
         };
     };
     let log = LogId { topic, partition };
-    let Err(refusal) = broker.disks.move_to(log, &disk.path) else { return ErrorCode::NONE };
+    let Err(refusal) = broker.replicas.disks.move_to(log, &disk.path) else { return ErrorCode::NONE };
     let code = match refusal {
         // `kafka-reassign-partitions.sh` repeats the request only for this code.
         Refusal::NotHere => return ErrorCode::REPLICA_NOT_AVAILABLE,

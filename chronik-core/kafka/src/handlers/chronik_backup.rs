@@ -14,16 +14,16 @@ use std::time::Duration;
 
 impl Handler for ChronikBackupRequest {
     fn handle(self, call: Call) -> Reply<ChronikBackupResponse> {
-        let is_allowed = call.broker.authorizer.allows_everything(&call.context);
+        let is_allowed = call.broker.security.authorizer.allows_everything(&call.context);
         let outcome = Outcome::of(is_allowed);
-        if call.broker.audit.wants(Kind::Other, outcome) {
+        if call.broker.security.audit.wants(Kind::Other, outcome) {
             let reason = match (is_allowed, self.include_metadata) {
                 (false, _) => "only super users may make backups",
                 (true, true) => "a backup reads the metadata, with the hashes of passwords",
                 (true, false) => "a backup delays or releases the commits of transactions",
             };
             let resource = Some(Resource::Cluster.type_and_name());
-            call.broker.audit.record(request_event(&call.context, resource, outcome, Some(reason.into())));
+            call.broker.security.audit.record(request_event(&call.context, resource, outcome, Some(reason.into())));
         }
         if !is_allowed {
             let error_code = ErrorCode::CLUSTER_AUTHORIZATION_FAILED.0;

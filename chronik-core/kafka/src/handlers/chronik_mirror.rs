@@ -85,12 +85,12 @@ impl Handler for ChronikMirrorRequest {
 }
 
 fn is_allowed(call: &Call) -> bool {
-    let is_allowed = call.broker.authorizer.allows_everything(&call.context);
+    let is_allowed = call.broker.security.authorizer.allows_everything(&call.context);
     let outcome = Outcome::of(is_allowed);
     // There are as many of these requests as of a producer.
-    if call.broker.audit.wants(Kind::Records, outcome) {
+    if call.broker.security.audit.wants(Kind::Records, outcome) {
         let reason = (!is_allowed).then(|| "only super users may use the logs of mirrored topics".into());
-        call.broker.audit.record(request_event(
+        call.broker.security.audit.record(request_event(
             &call.context,
             Some(Resource::Cluster.type_and_name()),
             outcome,

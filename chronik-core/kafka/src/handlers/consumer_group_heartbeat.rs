@@ -86,10 +86,12 @@ fn check(request: &ConsumerGroupHeartbeatRequest, call: &Call) -> Result<(), Ref
     } else if epoch < LEAVE_FOR_A_WHILE {
         return invalid("MemberEpoch is invalid.");
     }
-    let is_supported =
-        |name: &Str| Assignor::of_name(name).is_some_and(|assignor| call.broker.groups.assignors().contains(&assignor));
+    let is_supported = |name: &Str| {
+        Assignor::of_name(name).is_some_and(|assignor| call.broker.coordinators.groups.assignors().contains(&assignor))
+    };
     if let Some(name) = request.server_assignor.as_ref().filter(|name| !is_supported(name)) {
-        let names: Vec<&str> = call.broker.groups.assignors().iter().map(|assignor| assignor.name()).collect();
+        let names: Vec<&str> =
+            call.broker.coordinators.groups.assignors().iter().map(|assignor| assignor.name()).collect();
         let message = format!("ServerAssignor {name} is not supported. Supported assignors: {}.", names.join(", "));
         return Err(Refusal(ErrorCode::UNSUPPORTED_ASSIGNOR, Some(message.into())));
     }

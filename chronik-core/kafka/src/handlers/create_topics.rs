@@ -86,7 +86,7 @@ async fn create(request: CreateTopicsRequest, call: &Call) -> Vec<CreatableTopic
 
 /// Records a new topic's configurations. With a right on the cluster, no other event has its name.
 fn audit(call: &Call, topic: &str, created: &CreatedTopic, by_cluster_right: bool) {
-    let (log, context) = (&call.broker.audit, &call.context);
+    let (log, context) = (&call.broker.security.audit, &call.context);
     if !log.wants(Kind::Other, Outcome::Allowed) {
         return;
     }

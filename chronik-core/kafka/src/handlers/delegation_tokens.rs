@@ -63,10 +63,10 @@ impl KafkaError for TokenRequestError {
 /// Records a decision in the audit log. `id` is the token that it concerns.
 fn record(call: &Call, id: Option<&str>, refused: Option<&TokenRequestError>) {
     let outcome = Outcome::of(refused.is_none());
-    if call.broker.audit.wants(Kind::Other, outcome) {
+    if call.broker.security.audit.wants(Kind::Other, outcome) {
         let resource = id.map(|id| Resource::DelegationToken(id).type_and_name());
         let reason = refused.map(|why| why.to_string().into());
-        call.broker.audit.record(request_event(&call.context, resource, outcome, reason));
+        call.broker.security.audit.record(request_event(&call.context, resource, outcome, reason));
     }
 }
 

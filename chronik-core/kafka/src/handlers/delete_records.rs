@@ -92,10 +92,10 @@ pub(super) async fn move_start(broker: &Broker, partition: &Arc<Partition>, upto
     if upto <= partition.whole_status().log_start {
         return Ok(position.log_start);
     }
-    if partition.tier().is_some() {
+    if partition.tier.pointer().is_some() {
         // The local log and the objects follow the new start.
         let commit = Commit { log: partition.id(), epoch: position.epoch, start: upto, head: None };
-        return match broker.remote.commit(commit).await {
+        return match broker.replicas.remote.commit(commit).await {
             Ok(()) => Ok(upto.max(position.log_start)),
             Err(RemoteError::Outdated) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(_) => Err(ErrorCode::REQUEST_TIMED_OUT),

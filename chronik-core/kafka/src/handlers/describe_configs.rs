@@ -117,7 +117,14 @@ fn topic_entries(call: &Call, image: &Image, name: &str) -> Result<Vec<ConfigEnt
     let topic = image.topic(name).ok_or_else(unknown)?;
     let mut entries = describe_config::entries_of_topic(image, name);
     // This cannot be set for a topic, but it matters to users who check the topic's durability.
-    let survives = call.broker.partitions.engines().stored(&topic.config.storage).map_or(UNKNOWN, EngineInfo::survives);
+    let survives = call
+        .broker
+        .replicas
+        .partitions
+        .engines()
+        .registry
+        .stored(&topic.config.storage)
+        .map_or(UNKNOWN, EngineInfo::survives);
     let def = broker_config::definition(STORAGE_SURVIVES);
     entries.extend(def.map(|def| ConfigEntry::read_only(def.name, survives.to_owned(), def.documentation)));
     entries.sort_by(|one, other| one.name.cmp(&other.name));
@@ -153,7 +160,7 @@ fn own_settings(call: &Call, image: &Image) -> BrokerSettings {
     let advertised = registered.iter().map(|to| format!("{}://{}:{}", to.name, to.host, to.port));
     settings::broker_settings(
         config,
-        call.broker.partitions.engines(),
+        call.broker.replicas.partitions.engines(),
         &listens.collect::<Vec<_>>(),
         &advertised.collect::<Vec<_>>(),
     )

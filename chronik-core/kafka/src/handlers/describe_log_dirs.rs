@@ -2,7 +2,6 @@
 
 pub use chronik_proto_kafka::api::describe_log_dirs::DescribeLogDirsRequest;
 
-use crate::broker::Broker;
 use crate::handler::{Call, Handler, Reply};
 use chronik_core::disks::DiskState;
 use chronik_core::security::{Operation, Resource};
@@ -11,6 +10,7 @@ use chronik_proto_kafka::api::describe_log_dirs::*;
 use chronik_replicas::metadata::settings;
 use chronik_replicas::partitions::Partition;
 use chronik_replicas::partitions::disks::DiskReport;
+use chronik_replicas::partitions::disks::Disks;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -31,11 +31,12 @@ impl Handler for DescribeLogDirsRequest {
         };
         // The status asks only for the devices.
         let wants_none = wanted.as_ref().is_some_and(BTreeMap::is_empty);
-        let mut replicas = if wants_none { Vec::new() } else { call.broker.partitions.all() };
+        let mut replicas = if wants_none { Vec::new() } else { call.broker.replicas.partitions.all() };
         replicas.retain(|replica| is_wanted(replica.topic(), replica.index()));
-        let mut by_disk = logs_by_disk(&call.broker, &replicas);
+        let mut by_disk = logs_by_disk(&call.broker.replicas.disks, &replicas);
         // Like Kafka's `metadata.log.dir`, a data directory that is not for replicas is left out.
-        let disks = call.broker.disks.report().into_iter().filter(|disk| disk.is_listed || !disk.replicas.is_empty());
+        let disks =
+            call.broker.replicas.disks.report().into_iter().filter(|disk| disk.is_listed || !disk.replicas.is_empty());
         let results = disks.map(|disk| result(&disk, by_disk.remove(&disk.path).unwrap_or_default())).collect();
         Reply::Now(DescribeLogDirsResponse { results, ..Default::default() })
     }
@@ -46,9 +47,9 @@ type Logs<'a> = BTreeMap<&'a str, Vec<DescribeLogDirsPartition>>;
 
 /// A replica that moves is on both disks. `kafka-reassign-partitions.sh --verify` takes one without a future log for a finished
 /// or cancelled move, so a move that has not begun has one, too.
-fn logs_by_disk<'a>(broker: &Broker, replicas: &'a [Arc<Partition>]) -> BTreeMap<String, Logs<'a>> {
+fn logs_by_disk<'a>(disks: &Disks, replicas: &'a [Arc<Partition>]) -> BTreeMap<String, Logs<'a>> {
     // These are read first. A move that ends meanwhile is then found at its target.
-    let mut moves = BTreeMap::from_iter(broker.disks.moves().into_iter().map(|it| (it.log, it)));
+    let mut moves = BTreeMap::from_iter(disks.moves().into_iter().map(|it| (it.log, it)));
     let mut by_disk: BTreeMap<String, Logs<'a>> = BTreeMap::new();
     for replica in replicas {
         let mut add = |path, bytes, offset_lag, is_future_key| {
@@ -57,7 +58,7 @@ fn logs_by_disk<'a>(broker: &Broker, replicas: &'a [Arc<Partition>]) -> BTreeMap
                 DescribeLogDirsPartition { partition_index, partition_size: size(bytes), offset_lag, is_future_key };
             by_disk.entry(path).or_default().entry(replica.topic()).or_default().push(log);
         };
-        let path = broker.disks.path_of(replica.id());
+        let path = disks.path_of(replica.id());
         if let Some(moving) = moves.remove(&replica.id()).filter(|moving| moving.to != path) {
             add(moving.to, moving.copied_bytes, moving.offset_lag, true);
         }

@@ -26,7 +26,7 @@ fn state(call: &Call, id: &str) -> Result<TransactionState, ErrorCode> {
     if id.is_empty() {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    let shard = call.broker.transactions.find(id)?;
+    let shard = call.broker.coordinators.transactions.find(id)?;
     let mut state = shard.read(|coordinator| {
         let transaction = coordinator.get(id).ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)?;
         let topics = coordinator.partitions(id).into_iter().flat_map(Partitions::topics);

@@ -49,7 +49,7 @@ async fn end(call: &Call, request: &EndTxnRequest) -> Result<Identity, ErrorCode
     if request.committed {
         call.broker.commit_hold.pass(&call.broker.runtime).await;
     }
-    let shard = call.broker.transactions.find(id)?;
+    let shard = call.broker.coordinators.transactions.find(id)?;
     let client_version = if call.version() >= V2_SINCE { EPOCH_PER_TRANSACTION } else { 0 };
     let is_needed =
         |current: Option<&Transaction>| client_version > 0 && current.is_some_and(Transaction::is_exhausted);

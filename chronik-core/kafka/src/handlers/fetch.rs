@@ -128,7 +128,7 @@ impl Handler for FetchRequest {
         let limits = &call.broker.config.limits;
         let wait =
             Duration::from_millis(self.max_wait_ms.max(0).unsigned_abs().into()).min(limits.fetch_wait_ms.duration());
-        let quotas = call.broker.quotas.of_client(&call.context);
+        let quotas = call.broker.security.quotas.of_client(&call.context);
         // More would never be within the quota.
         let quota_bytes = quotas.as_ref().map_or(usize::MAX, |quotas| quotas.fetch_bytes_max());
         let max_bytes =
@@ -226,7 +226,7 @@ fn session_request(request: FetchRequest, by_topic_id: bool) -> SessionRequest {
 
 fn respond(call: &Call, reads: Reads, parameters: &Parameters) -> FetchResponse {
     let broker = &call.broker;
-    let racks = broker.partitions.rack_traffic();
+    let racks = broker.replicas.partitions.rack_traffic();
     if racks.is_on() {
         let bytes: usize = reads.outcomes().map(|(_, outcome)| outcome.records.len()).sum();
         if bytes > 0 {

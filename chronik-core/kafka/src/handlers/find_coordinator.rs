@@ -72,14 +72,14 @@ async fn find(call: &Call, key_type: i8, key: &Str, deadline: Monotonic) -> Coor
 async fn of_group(call: &Call, group: &str, deadline: Monotonic) -> Result<NodeId, (ErrorCode, &'static str)> {
     let allowed = call.require(Operation::Describe, Resource::Group(group));
     allowed.map_err(|code| (code, "not allowed to describe the group"))?;
-    let found = call.broker.groups.coordinator(group, deadline).await;
+    let found = call.broker.coordinators.groups.coordinator(group, deadline).await;
     found.map_err(|code| (code, "the group's coordinator is not available now"))
 }
 
 async fn of_transaction(call: &Call, id: &str, deadline: Monotonic) -> Result<NodeId, (ErrorCode, &'static str)> {
     let allowed = call.require(Operation::Describe, Resource::TransactionalId(id));
     allowed.map_err(|code| (code, "not allowed to describe the transactional id"))?;
-    let found = call.broker.transactions.coordinator(id, deadline).await;
+    let found = call.broker.coordinators.transactions.coordinator(id, deadline).await;
     found.map_err(|code| (code, "the transactional id's coordinator is not available now"))
 }
 
@@ -94,6 +94,6 @@ async fn of_share_partition(call: &Call, key: &str, deadline: Monotonic) -> Resu
     if !call.broker.metadata.image().has_groups_of(GroupType::Share) {
         return Err((ErrorCode::COORDINATOR_NOT_AVAILABLE, "share groups need share.version 1 or higher"));
     }
-    let found = call.broker.share_states.lookup.coordinator(key, deadline).await;
+    let found = call.broker.coordinators.share_states.lookup.coordinator(key, deadline).await;
     found.map_err(|code| (code, "the share partition's coordinator is not available now"))
 }

@@ -63,9 +63,9 @@ async fn initialise(call: &Call, id: &Str, request: &InitProducerIdRequest) -> R
         (false, false) => Some(sent),
         _ => return Err(ErrorCode::INVALID_REQUEST),
     };
-    let shard = call.broker.transactions.find(id)?;
+    let shard = call.broker.coordinators.transactions.find(id)?;
     if shard.read(|coordinator| coordinator.get(id).is_none()) {
-        call.broker.transactions.check_room()?;
+        call.broker.coordinators.transactions.check_room()?;
     }
     let is_needed = |current: Option<&Transaction>| current.is_none_or(Transaction::needs_producer_id);
     let fresh = fresh_producer_id(call, &shard, id, is_needed).await?;

@@ -17,7 +17,7 @@ impl Handler for ListGroupsRequest {
         let shows_all = call.shows(Operation::Describe, Resource::Cluster);
         let mut groups = Vec::new();
         let mut code = ErrorCode::NONE;
-        for shard in call.broker.groups.shards() {
+        for shard in call.broker.coordinators.groups.shards() {
             if !shard.is_loaded() {
                 code = ErrorCode::COORDINATOR_LOAD_IN_PROGRESS;
                 continue;

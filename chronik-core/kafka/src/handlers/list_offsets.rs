@@ -236,7 +236,7 @@ async fn look_up(
     // While records are being deleted, the log begins after them before the leader's state does. A consumer whose position
     // was deleted must not be sent there.
     let local_start = status.log_start.max(partition.log_state().start);
-    let tier = partition.tier();
+    let tier = partition.tier.pointer();
     let log_start = tier.map_or(local_start, |tier| tier.start.max(status.log_start));
     let version = call.version();
     // After a leader change, the readable end may be lower than the previous leader's (KIP-207).

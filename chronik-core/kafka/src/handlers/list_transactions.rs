@@ -24,7 +24,7 @@ impl Handler for ListTransactionsRequest {
             Ok(pattern) => pattern,
             Err(_) => return Reply::Now(refused(ErrorCode::INVALID_REGULAR_EXPRESSION)),
         };
-        let shards = call.broker.transactions.shards();
+        let shards = call.broker.coordinators.transactions.shards();
         if !shards.iter().all(|shard| shard.is_loaded()) {
             return Reply::Now(refused(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
         }

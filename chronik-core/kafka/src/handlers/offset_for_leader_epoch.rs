@@ -44,9 +44,8 @@ fn find(call: &Call, topic: &str, requested: &OffsetForLeaderPartition) -> Resul
     let asked = LeaderEpoch(requested.leader_epoch);
     let end = match partition.mirrored().filter(|log| log.is_of_source(asked)) {
         Some(log) => end_of_source_epochs(&call.broker, &partition, log).map(|end| Some((asked, end))),
-        None => {
-            with_uploaded_epochs(&call.broker, &partition, asked, epochs).map(|it| it.end_for_client(asked, log_end))
-        }
+        None => with_uploaded_epochs(&call.broker.replicas, &partition, asked, epochs)
+            .map(|it| it.end_for_client(asked, log_end)),
     };
     let end = end.ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?;
     let (leader_epoch, end_offset) = end.map_or((-1, -1), |(epoch, end)| (epoch.0, end.0));

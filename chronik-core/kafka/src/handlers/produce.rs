@@ -340,7 +340,7 @@ fn check_partition(topic: &Topic, sent: &PartitionProduceData, call: &Call, chec
             return Err(PartitionError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, words));
         }
         let partition = resolve::leader(&call.broker, topic, sent.index).map_err(PartitionError::bare)?;
-        if partition.is_released() {
+        if partition.listed.is_released() {
             return Err(PartitionError::released());
         }
         let bytes = sent.records.as_ref().map(|records| records.to_bytes()).unwrap_or_default();
@@ -435,7 +435,7 @@ fn try_append(
     if let Err(awaited) = first_batches::check(broker, partition, header, now.monotonic) {
         return Some(Err(too_early(broker, partition, header, awaited)));
     }
-    if broker.partitions.totals().producers.is_full()
+    if broker.replicas.partitions.totals().producers.is_full()
         && header.is_idempotent()
         && !partition.knows_producer(header.producer_id)
     {

@@ -60,7 +60,7 @@ fn begin(call: &Call, request: &Common<'_>, check: Result<(), Refusal>) -> Resul
     check?;
     let Common { epoch, added, forgotten, renews, .. } = *request;
     let change = SessionRequest { group: &group, member, epoch, added, forgotten };
-    let session = call.broker.shares.continue_session(call, &image, &change)?;
+    let session = call.broker.coordinators.shares.continue_session(call, &image, &change)?;
     let config = session.config(&image, &group);
     let mut limits = config.limits;
     if epoch == CLOSE {
@@ -70,7 +70,7 @@ fn begin(call: &Call, request: &Common<'_>, check: Result<(), Refusal>) -> Resul
     let by = Acknowledger { group: &group, member, limits: &limits, renews };
     let acknowledged = acknowledging::apply(call, &by, request.topics);
     if epoch == CLOSE {
-        call.broker.shares.close_session(&group, &session);
+        call.broker.coordinators.shares.close_session(&group, &session);
     }
     Ok(Begun { group, session, config, acknowledged })
 }
@@ -157,7 +157,8 @@ impl Handler for ShareFetchRequest {
         for topic in logs.topics() {
             let _ = resolve::authorized_topic(&call, &image, &TopicRef::Id(topic), Operation::Read);
         }
-        let quota_bytes = broker.quotas.of_client(&call.context).map_or(usize::MAX, |quotas| quotas.fetch_bytes_max());
+        let quota_bytes =
+            broker.security.quotas.of_client(&call.context).map_or(usize::MAX, |quotas| quotas.fetch_bytes_max());
         let bytes_max = broker.config.limits.fetch_bytes.as_usize().min(quota_bytes);
         let max_bytes = usize::try_from(self.max_bytes).unwrap_or(0).min(bytes_max);
         let wanted = Wanted {

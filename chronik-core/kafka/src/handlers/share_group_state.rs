@@ -48,7 +48,7 @@ fn check_size(call: &Call, group: &str, logs: impl ExactSizeIterator<Item = LogI
 }
 
 fn coordinator(call: &Call, key: &ShareKey) -> Result<Arc<Shard<ShareKind>>, Refusal> {
-    let shard = call.broker.share_states.coordinators.find(&key.coordinator_key())?;
+    let shard = call.broker.coordinators.share_states.coordinators.find(&key.coordinator_key())?;
     if shard.is_loaded() { Ok(shard) } else { Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.into()) }
 }
 

@@ -94,7 +94,7 @@ async fn commit(
                 enlists: call.version() >= ENLISTS_SINCE,
                 knows_abortable: call.version() >= ABORTABLE_SINCE,
             };
-            let ready = permit.ready(|| call.broker.transactions.adder().confirm_one(asked)).await;
+            let ready = permit.ready(|| call.broker.coordinators.transactions.adder().confirm_one(asked)).await;
             ready.map_err(|error| match error {
                 PermitError::Append(error) => coordinator_code(error.code()),
                 PermitError::NotVerified(code) => coordinator_code(code),

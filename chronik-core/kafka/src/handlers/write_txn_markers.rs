@@ -16,7 +16,9 @@ impl Handler for WriteTxnMarkersRequest {
             return Reply::Now(WriteTxnMarkersResponse { markers });
         }
         Reply::later(async move {
-            WriteTxnMarkersResponse { markers: call.broker.transactions.marker_writer().write(self.markers).await }
+            WriteTxnMarkersResponse {
+                markers: call.broker.coordinators.transactions.marker_writer().write(self.markers).await,
+            }
         })
     }
 }

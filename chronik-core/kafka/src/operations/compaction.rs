@@ -25,7 +25,8 @@ pub(super) async fn describe(
         let mut record = |cause: Option<&str>, is_blocked| {
             unfinished.push(UncompactedLog { partition: log.partition, cause: cause.map(str::to_owned), is_blocked });
         };
-        let Some(partition) = broker.partitions.get(log.topic, log.partition).filter(|it| !it.has_failed()) else {
+        let Some(partition) = broker.replicas.partitions.get(log.topic, log.partition).filter(|it| !it.has_failed())
+        else {
             record(Some("the log is not open. `chronik cluster status` shows whether it has failed"), false);
             continue;
         };
@@ -33,12 +34,12 @@ pub(super) async fn describe(
             record(Some("its storage engine cannot compact"), true);
             continue;
         }
-        let progress = partition.compacted(partition.truncations()).await.ok().flatten();
+        let progress = partition.checkpointer.compacted(partition.checkpointer.truncations()).await.ok().flatten();
         if progress.is_some_and(|progress| progress.request == rules.request) {
             continue;
         }
         let status = partition.status();
-        match broker.compactions.sample(log, broker.runtime.monotonic()).and_then(|sample| sample.blocker) {
+        match broker.replicas.compactions.sample(log, broker.runtime.monotonic()).and_then(|sample| sample.blocker) {
             Some(CompactionBlocker::UnreadableBatch) => {
                 record(Some("a batch cannot be read. The node's log names it"), true);
             }

@@ -18,8 +18,8 @@ const PATHS_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Broker {
     pub fn describe_disks(&self) -> Vec<Disk> {
-        let moves = self.disks.moves();
-        let all = self.disks.report();
+        let moves = self.replicas.disks.moves();
+        let all = self.replicas.disks.report();
         let describe = |(index, disk): (usize, &DiskReport)| {
             let leaving = Vec::from_iter(moves.iter().filter(|it| it.from == disk.path));
             let same = all[..index].iter().find(|it| it.file_system.is_some() && it.file_system == disk.file_system);
@@ -56,7 +56,7 @@ impl Broker {
 
     /// The free space on a node's only disk is a problem of the node, so it is left out here.
     pub(crate) fn disk_facts(&self) -> Vec<DiskFacts> {
-        let mut all = self.disks.report();
+        let mut all = self.replicas.disks.report();
         if let [only] = &mut all[..] {
             if only.lack.as_ref().is_none_or(|lack| *lack == Lack::Space) {
                 return Vec::new();
@@ -67,10 +67,16 @@ impl Broker {
         let image = self.metadata.image();
         let lacks_leader = |log: LogId| image.partition(log.topic, log.partition).is_some_and(|it| it.leader.is_none());
         let facts = |disk: DiskReport| DiskFacts {
-            has_needed_logs: self.partitions.engines().disk_state().is_some_and(|it| it.has_unused_logs(&disk.path))
-                && self.disks.awaiting_refill().into_iter().any(lacks_leader),
+            has_needed_logs: self
+                .replicas
+                .partitions
+                .engines()
+                .disks
+                .state()
+                .is_some_and(|it| it.has_unused_logs(&disk.path))
+                && self.replicas.disks.awaiting_refill().into_iter().any(lacks_leader),
             has_only_copies: disk.state != chronik_core::disks::DiskState::Online
-                && self.disks.only_copies(&disk.path).is_ok_and(|partitions| !partitions.is_empty()),
+                && self.replicas.disks.only_copies(&disk.path).is_ok_and(|partitions| !partitions.is_empty()),
             path: disk.path,
             state: disk.state,
             why: disk.why,
@@ -97,7 +103,7 @@ impl Broker {
 
 pub(super) async fn describe(call: Call, _: DescribeDisks) -> Outcome<NodeDisks> {
     let mut disks = call.broker.describe_disks();
-    let mut refill_waits = call.broker.disks.why_refill_waits();
+    let mut refill_waits = call.broker.replicas.disks.why_refill_waits();
     let shows = |topic: &str| call.shows(Operation::Describe, Resource::Topic(topic));
     let image = call.broker.metadata.image();
     if !image.topics().chain(image.soft_deleted_topics()).all(|topic| shows(&topic.name)) {
@@ -105,32 +111,32 @@ pub(super) async fn describe(call: Call, _: DescribeDisks) -> Outcome<NodeDisks>
             *why = "a replica waits. The reason needs the right Describe on all topics".into();
         }
     }
-    Ok(NodeDisks { disks, awaiting_refill: call.broker.disks.awaiting_refill().len(), refill_waits })
+    Ok(NodeDisks { disks, awaiting_refill: call.broker.replicas.disks.awaiting_refill().len(), refill_waits })
 }
 
 pub(super) async fn drain(call: Call, DrainDisk { path, drains }: DrainDisk) -> Outcome<()> {
-    call.broker.disks.drain(&path, drains).await.map_err(invalid)
+    call.broker.replicas.disks.drain(&path, drains).await.map_err(invalid)
 }
 
 pub(super) async fn replace(call: Call, ReplaceDisk { path, gives_up, dry_run }: ReplaceDisk) -> Outcome<Vec<String>> {
-    call.broker.disks.check_replace(&path).map_err(invalid)?;
-    let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
+    call.broker.replicas.disks.check_replace(&path).map_err(invalid)?;
+    let only_copies = call.broker.replicas.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
         let promote =
             async { if gives_up { promotions::before_loss(&call.broker, &path, true).await } else { Ok(()) } };
-        call.broker.disks.replace_after(&path, gives_up, promote).await.map_err(invalid)?;
+        call.broker.replicas.disks.replace_after(&path, gives_up, promote).await.map_err(invalid)?;
     }
     Ok(only_copies)
 }
 
 pub(super) async fn forget(call: Call, ForgetDisk { path, gives_up, dry_run }: ForgetDisk) -> Outcome<Vec<String>> {
-    call.broker.disks.check_forget(&path).map_err(invalid)?;
-    let only_copies = call.broker.disks.only_copies(&path).map_err(invalid)?;
+    call.broker.replicas.disks.check_forget(&path).map_err(invalid)?;
+    let only_copies = call.broker.replicas.disks.only_copies(&path).map_err(invalid)?;
     if !dry_run {
         if gives_up {
             promotions::before_loss(&call.broker, &path, false).await.map_err(invalid)?;
         }
-        call.broker.disks.forget(&path, gives_up).await.map_err(invalid)?;
+        call.broker.replicas.disks.forget(&path, gives_up).await.map_err(invalid)?;
     }
     Ok(only_copies)
 }

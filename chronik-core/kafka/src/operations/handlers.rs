@@ -43,11 +43,16 @@ impl Default for Operations {
         all.serve(moves::cancel_drain);
         all.serve(moves::reduce_replicas);
         all.serve(remote);
-        all.serve(|call, BeginStoreTest {}| async move { Ok(call.broker.remote.begin_check()) });
+        all.serve(|call, BeginStoreTest {}| async move { Ok(call.broker.replicas.remote.begin_check()) });
         all.serve(|call, AwaitStoreTest { number, wait_ms }| async move {
-            Ok(call.broker.remote.await_check(number, Duration::from_millis(wait_ms).min(store_test::WAIT_MAX)).await)
+            Ok(call
+                .broker
+                .replicas
+                .remote
+                .await_check(number, Duration::from_millis(wait_ms).min(store_test::WAIT_MAX))
+                .await)
         });
-        all.serve(|call, ProbeStore { of_other }| async move { Ok(call.broker.remote.probe(of_other).await) });
+        all.serve(|call, ProbeStore { of_other }| async move { Ok(call.broker.replicas.remote.probe(of_other).await) });
         all.serve(record_backup);
         all.serve(why_unreadable);
         all.serve(own_load);
@@ -59,17 +64,19 @@ impl Default for Operations {
         all.serve(super::promotions::promote);
         all.serve(read_copy);
         all.serve(scrub);
-        all.serve(|call, request: DescribeDamage| async move { Ok(call.broker.repairs.describe(&request)) });
+        all.serve(|call, request: DescribeDamage| async move { Ok(call.broker.replicas.repairs.describe(&request)) });
         all.serve(read_spare);
         all.serve(|call, GiveUpDamage { topic }| give_up_damage(call, topic, false));
         all.serve(|call, GiveUpDamageNow { topic }| give_up_damage(call, topic, true));
-        all.serve(|call, DescribeLoss { order }| async move { Ok(call.broker.repairs.loss(&order).await) });
+        all.serve(|call, DescribeLoss { order }| async move { Ok(call.broker.replicas.repairs.loss(&order).await) });
         all.serve(list_copies);
         all.serve(hand_over_damaged);
         all.serve(|call, CompleteTransaction { id }| async move {
-            Ok(call.broker.transactions.sender.stuck.force(&id, call.broker.runtime.monotonic()))
+            Ok(call.broker.coordinators.transactions.sender.stuck.force(&id, call.broker.runtime.monotonic()))
         });
-        all.serve(|call, ResolveTransactions { open }| async move { Ok(call.broker.transactions.outcomes(&open)) });
+        all.serve(|call, ResolveTransactions { open }| async move {
+            Ok(call.broker.coordinators.transactions.outcomes(&open))
+        });
         all.serve(registry::handle);
         all.serve(mirrors::describe);
         all.serve(mirrors::create);
@@ -86,7 +93,9 @@ impl Default for Operations {
         all.serve(sessions::log_out);
         all.serve(|call, request| async move { sessions::open(sessions::of_node(&call)?, request).await });
         all.serve(|call, request| async move { sessions::end(sessions::of_node(&call)?, request).await });
-        all.serve(|call, DescribeShares {}| async move { Ok(shares::report(call.broker.shares.samples())) });
+        all.serve(
+            |call, DescribeShares {}| async move { Ok(shares::report(call.broker.coordinators.shares.samples())) },
+        );
         all
     }
 }
@@ -138,11 +147,11 @@ async fn restart_shadow(call: Call, RestartShadow { topic, kills }: RestartShado
 }
 
 pub(super) async fn future_logs(call: Call, request: DescribeSecondLogs) -> Outcome<reports::SecondLogs> {
-    of_topic(&call, &request.topic, |topic| call.broker.partitions.describe_future_logs(topic.id))
+    of_topic(&call, &request.topic, |topic| call.broker.replicas.partitions.describe_future_logs(topic.id))
 }
 
 pub(super) async fn remote(call: Call, _: DescribeRemote) -> Outcome<reports::Remote> {
-    Ok(call.broker.remote.report())
+    Ok(call.broker.replicas.remote.report())
 }
 
 async fn record_backup(call: Call, RecordBackup { age_ms }: RecordBackup) -> Outcome<()> {
@@ -152,40 +161,41 @@ async fn record_backup(call: Call, RecordBackup { age_ms }: RecordBackup) -> Out
 }
 
 async fn why_unreadable(call: Call, request: WhyUnreadable) -> Outcome<Option<reports::Unreadable>> {
-    let Some(partition) = call.broker.partitions.get(TopicId(request.topic_id), request.partition) else {
+    let Some(partition) = call.broker.replicas.partitions.get(TopicId(request.topic_id), request.partition) else {
         return Ok(None);
     };
-    let found = call.broker.remote.why_unreadable(&partition, Offset(request.offset)).await;
+    let found = call.broker.replicas.remote.why_unreadable(&partition, Offset(request.offset)).await;
     Ok(found.map(|(why, end)| reports::Unreadable { why: why.to_string(), lost_until: end.map(|end| end.0) }))
 }
 
 async fn read_copy(call: Call, request: ReadCopy) -> Outcome<Offer> {
-    let offer = repair::sources::offer(&call.broker.repairs, request).await;
+    let offer = repair::sources::offer(&call.broker.replicas.repairs, request).await;
     offer.map_err(|why| with_message(ErrorCode::KAFKA_STORAGE_ERROR, with_causes(&why)))
 }
 
 async fn read_spare(call: Call, request: ReadSpare) -> Outcome<StaleCopyOffer> {
     let offer =
-        repair::sources::offer_stale_copy(&call.broker.repairs, &request, repair::sources::RECORDS_BYTES_MAX).await;
+        repair::sources::offer_stale_copy(&call.broker.replicas.repairs, &request, repair::sources::RECORDS_BYTES_MAX)
+            .await;
     offer.map_err(|why| with_message(ErrorCode::KAFKA_STORAGE_ERROR, with_causes(&why)))
 }
 
 async fn list_copies(call: Call, ListCopies { logs }: ListCopies) -> Outcome<Vec<Holding>> {
-    Ok(call.broker.partitions.holdings(&Vec::from_iter(logs.iter().map(Position::log))).await)
+    Ok(call.broker.replicas.partitions.holdings(&Vec::from_iter(logs.iter().map(Position::log))).await)
 }
 
 async fn scrub(call: Call, Scrub { topic, from }: Scrub) -> Outcome<Step> {
     let topic = topic.map(|name| of_topic(&call, &name, |topic| topic.id)).transpose()?;
-    Ok(repair::scrub::step(&call.broker.repairs, topic, from).await)
+    Ok(repair::scrub::step(&call.broker.replicas.repairs, topic, from).await)
 }
 
 async fn give_up_damage(call: Call, topic: String, ignores_offline_disks: bool) -> Outcome<()> {
-    call.broker.repairs.give_up(&topic, ignores_offline_disks);
+    call.broker.replicas.repairs.give_up(&topic, ignores_offline_disks);
     Ok(())
 }
 
 async fn hand_over_damaged(call: Call, request: HandOverDamaged) -> Outcome<()> {
-    repair::handing_over::serve(&call.broker.repairs, request).await.map_err(|why| why.code_and_message())
+    repair::handing_over::serve(&call.broker.replicas.repairs, request).await.map_err(|why| why.code_and_message())
 }
 
 async fn own_load(call: Call, _: DescribeLoad) -> Outcome<reports::Load> {
@@ -203,7 +213,7 @@ impl LoadSource for Broker {
 /// The values of share groups on a node; `None` if it does not answer.
 pub async fn share_samples(broker: &Broker, node: NodeId, timeout: Duration) -> Option<Vec<ShareSample>> {
     if node == broker.node {
-        return Some(broker.shares.samples());
+        return Some(broker.coordinators.shares.samples());
     }
     ask(broker, Some(node), &DescribeShares {}, timeout).await.ok().map(shares::of_report)
 }

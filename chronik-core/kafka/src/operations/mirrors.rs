@@ -25,12 +25,17 @@ type EachTopic = Vec<Result<Packed<Mirrored>, String>>;
 /// every second.
 fn require_super_user(call: &Call) -> Outcome<()> {
     const WHY: &str = "only super users may mirror or restore topics";
-    if call.broker.authorizer.allows_everything(&call.context) {
+    if call.broker.security.authorizer.allows_everything(&call.context) {
         return Ok(());
     }
-    if call.broker.audit.wants(Kind::Other, audit::Outcome::Denied) {
+    if call.broker.security.audit.wants(Kind::Other, audit::Outcome::Denied) {
         let resource = Some(Resource::Cluster.type_and_name());
-        call.broker.audit.record(request_event(&call.context, resource, audit::Outcome::Denied, Some(WHY.into())));
+        call.broker.security.audit.record(request_event(
+            &call.context,
+            resource,
+            audit::Outcome::Denied,
+            Some(WHY.into()),
+        ));
     }
     Err(with_message(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, WHY.to_owned()))
 }
@@ -54,10 +59,10 @@ fn record(call: &Call, topic: &Mirrored, before: Option<State>) {
         State::Stopped => tracing::warn!(reason = ?topic.mirror.reason, "the mirrored topic {name} has stopped"),
         _ => tracing::info!("the mirrored topic {name} has the state {state} now"),
     }
-    if call.broker.audit.wants(Kind::Other, audit::Outcome::Allowed) {
+    if call.broker.security.audit.wants(Kind::Other, audit::Outcome::Allowed) {
         let (before, after) = (before.map(|state| state.to_string()), Some(state.to_string()));
         let change = ConfigChange { resource: ConfigResource::Topic(name.clone()), name: MIRROR.into(), before, after };
-        call.broker.audit.record(config_change_event(&call.context, change));
+        call.broker.security.audit.record(config_change_event(&call.context, change));
     }
 }
 
@@ -127,10 +132,10 @@ pub(super) async fn store_settings(
 /// Writes a step of a restore to the log and to the audit log.
 fn record_restore(call: &Call, name: &str, step: &str) {
     tracing::info!("the restore of topic {name} from a backup {step}");
-    if call.broker.audit.wants(Kind::Other, audit::Outcome::Allowed) {
+    if call.broker.security.audit.wants(Kind::Other, audit::Outcome::Allowed) {
         let (resource, reason) = (Resource::Topic(name).type_and_name(), format!("its restore from a backup {step}"));
         let event = request_event(&call.context, Some(resource), audit::Outcome::Allowed, Some(reason.into()));
-        call.broker.audit.record(event);
+        call.broker.security.audit.record(event);
     }
 }
 

@@ -18,8 +18,10 @@ pub(super) async fn cancel_drain(call: Call, CancelDrain { node }: CancelDrain) 
         Decision::new(records, changes)
     });
     let changes = decided.await.map_err(|why| why.code_and_message())?;
-    if call.broker.audit.wants(Kind::Other, audit::Outcome::Allowed) {
-        changes.into_iter().for_each(|change| call.broker.audit.record(config_change_event(&call.context, change)));
+    if call.broker.security.audit.wants(Kind::Other, audit::Outcome::Allowed) {
+        changes
+            .into_iter()
+            .for_each(|change| call.broker.security.audit.record(config_change_event(&call.context, change)));
     }
     Ok(())
 }

@@ -16,9 +16,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(7);
 const LOGS_MAX: usize = 1_000;
 
 pub(super) async fn promote(call: Call, PromoteLogs { logs, dry_run }: PromoteLogs) -> Outcome<Vec<Position>> {
-    let disks = &call.broker.disks;
+    let disks = &call.broker.replicas.disks;
     let mut starts = Vec::new();
-    for asked in logs.iter().filter(|asked| call.broker.partitions.is_assigned(asked.log())) {
+    for asked in logs.iter().filter(|asked| call.broker.replicas.partitions.assignments.contains(asked.log())) {
         starts.push(Position::new(asked.log(), disks.known_start(asked.log()).await));
         if !dry_run
             && disks.are_several()
@@ -37,10 +37,10 @@ pub(super) async fn promote(call: Call, PromoteLogs { logs, dry_run }: PromoteLo
 /// still promoting. Promotions stay, so each repetition advances.
 pub(super) async fn before_loss(broker: &Broker, path: &str, is_replaced: bool) -> Result<(), String> {
     let mut answering = BTreeSet::new();
-    let by_node = broker.disks.without_leader(path, is_replaced, &broker.metadata.image());
+    let by_node = broker.replicas.disks.without_leader(path, is_replaced, &broker.metadata.image());
     let (peers, mut starts) = (broker.peers(), BTreeMap::<LogId, Offset>::new());
     for id in BTreeSet::from_iter(by_node.values().flatten().copied()) {
-        starts.insert(id, broker.disks.known_start(id).await);
+        starts.insert(id, broker.replicas.disks.known_start(id).await);
     }
     for dry_run in [true, false] {
         let position = |id: &LogId| Position::new(*id, starts.get(id).copied().unwrap_or_default());

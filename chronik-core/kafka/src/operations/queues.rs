@@ -21,7 +21,7 @@ pub(super) async fn pause(call: Call, PauseGroup { group, pauses }: PauseGroup) 
 pub(super) async fn describe(call: Call, DescribeWaits { group }: DescribeWaits) -> Outcome<GroupWaits> {
     outdated::unload(&OwnRequests::of(&call), &group).await;
     let waits = call.broker.metadata.image().share_group_config(&group).limits.waits;
-    let all = call.broker.shares.waiting(Some(group.as_str())).into_iter();
+    let all = call.broker.coordinators.shares.waiting(Some(group.as_str())).into_iter();
     let shown = all.filter(|it| call.shows(Operation::Describe, Resource::Topic(&it.topic)));
     let partitions = shown.map(|WaitingPartition { topic, partition, waiting, .. }| {
         let Waiting { retries, delayed, next_ms, last_ms, full, .. } = waiting;

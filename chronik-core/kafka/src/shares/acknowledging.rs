@@ -62,7 +62,7 @@ pub fn apply(call: &Call, by: &Acknowledger<'_>, topics: &[AcknowledgeTopic]) ->
             let apply = || {
                 let verdicts = verdicts(batches, by.renews)?;
                 let replica = resolve::leader(&call.broker, topic?, log.partition)?;
-                let led = call.broker.shares.find(by.group, log, replica.status().epoch);
+                let led = call.broker.coordinators.shares.find(by.group, log, replica.status().epoch);
                 let changed =
                     led.and_then(|led| led.change_durably(|it| it.acknowledge(by.member, &verdicts, now, by.limits)));
                 let message =

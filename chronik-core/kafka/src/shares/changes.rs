@@ -47,8 +47,14 @@ pub async fn carry_out(
     for (log, _) in results.iter().filter(|(_, result)| result.is_err()) {
         changes.leave_out(*log, starts.contains_key(log));
     }
-    let shard =
-        own.broker.groups.find(group).ok().filter(|shard| shard.is_loaded()).ok_or(ErrorCode::NOT_COORDINATOR)?;
+    let shard = own
+        .broker
+        .coordinators
+        .groups
+        .find(group)
+        .ok()
+        .filter(|shard| shard.is_loaded())
+        .ok_or(ErrorCode::NOT_COORDINATOR)?;
     let answer = shard.request(|groups, _, key| groups.share_states_changed(group, &changes, key));
     drop(shard);
     match stored(answer).await {

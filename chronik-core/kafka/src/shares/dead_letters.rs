@@ -188,7 +188,12 @@ fn report(led: &Led, own: &OwnRequests, lost: &[(i64, LetterLoss)], refusal: Opt
         let why = refusal.unwrap_or(loss.text());
         tracing::warn!(group, topic, partition, offset, "failed records get no complete dead letters: {why}");
     }
-    broker.shares.losses.record_letters(&broker.metadata.image(), &led.key, lost, broker.runtime.monotonic());
+    broker.coordinators.shares.losses.record_letters(
+        &broker.metadata.image(),
+        &led.key,
+        lost,
+        broker.runtime.monotonic(),
+    );
 }
 
 #[derive(Clone, Copy)]

@@ -110,7 +110,7 @@ async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogI
         let is_due = !results.is_empty()
             || wanted.session.is_closed()
             || runtime.monotonic() >= wanted.deadline
-            || !call.broker.partitions.may_fetches_wait();
+            || !call.broker.replicas.partitions.may_fetches_wait();
         let bytes: usize = reads.iter().map(|read| read.batches.records.len()).sum();
         let is_enough =
             bytes >= wanted.min_bytes.max(1) || budget.records <= 0 || reads.iter().any(|read| read.has_more);
@@ -133,7 +133,7 @@ async fn fetch_due(call: &Call, wanted: &Wanted, due: &mut Due) -> BTreeMap<LogI
             }
             continue;
         }
-        if call.broker.quotas.of_client(&call.context).is_some_and(|quotas| !quotas.may_fetch(bytes)) {
+        if call.broker.security.quotas.of_client(&call.context).is_some_and(|quotas| !quotas.may_fetch(bytes)) {
             return results;
         }
         results.extend(acquire(runtime.monotonic(), wanted, reads));
@@ -197,7 +197,7 @@ async fn read(
     if !status.leads {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let led = broker.shares.open(call, &wanted.group, &replica, status.epoch)?;
+    let led = broker.coordinators.shares.open(call, &wanted.group, &replica, status.epoch)?;
     let readable = status.readable_end(wanted.config.read_committed);
     due.watch(index, &led.watchers);
     // A pause also applies to a fetch that has begun before it.
@@ -217,7 +217,7 @@ async fn read(
         Some((available, next.start >= records.end(), next))
     });
     if lost > 0 {
-        broker.shares.losses.record(&image, &wanted.group, log.topic, lost, now);
+        broker.coordinators.shares.losses.record(&image, &wanted.group, log.topic, lost, now);
         tracing::warn!(
             group = led.key.group,
             topic = replica.topic(),
@@ -280,7 +280,7 @@ async fn read_range(
     if may_use_files
         && !has_delay
         && let Some(chunk) = replica.records_in_files(range).filter(|chunk| !has_aborted(chunk.next_offset))
-        && replica.source(range.from) == Source::Local
+        && replica.tier.source(range.from) == Source::Local
     {
         let offsets = chunk.base.0..chunk.next_offset.0;
         return Ok(Some(Batches { records: sent_from_files(chunk.parts), offsets, gaps: Vec::new() }));

@@ -71,9 +71,9 @@ pub(super) async fn read(
         return Ok((BTreeMap::new(), i64::MAX));
     }
     let range = ReadRange { from, upto: status.high_watermark.max(from), max_bytes: BATCH_BYTES, min_one: true };
-    let chunk = match led.replica.source(from) {
+    let chunk = match led.replica.tier.source(from) {
         Source::Remote(head) => {
-            let batches = own.broker.remote.reads.read(led.key.log, head, from, None).await;
+            let batches = own.broker.replicas.remote.reads.read(led.key.log, head, from, None).await;
             batches.map(|batches| batches.map(|it| it.read(range).0).unwrap_or_default()).map_err(|why| why.to_string())
         }
         Source::Local | Source::NotYet => led.replica.read(range).await.map_err(|why| why.to_string()),

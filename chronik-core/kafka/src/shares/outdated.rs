@@ -19,7 +19,7 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(500);
 /// Compares the partitions of a group on this node.
 pub(crate) async fn unload(own: &OwnRequests, group: &str) {
     let broker = &own.broker;
-    let loaded = broker.shares.with_waits(group);
+    let loaded = broker.coordinators.shares.with_waits(group);
     // A question must not create the topic of the states.
     if loaded.is_empty() || broker.metadata.image().topic(SHARE_GROUP_STATE).is_none() {
         return;
@@ -32,7 +32,7 @@ pub(crate) async fn unload(own: &OwnRequests, group: &str) {
         if let Some(Ok(stored)) = summaries.get(&led.key.log)
             && (stored.state_epoch > state_epoch || stored.start_offset == NOT_STARTED)
         {
-            broker.shares.unload_if(&led, |_| true);
+            broker.coordinators.shares.unload_if(&led, |_| true);
         }
     }
 }

@@ -289,7 +289,7 @@ impl Led {
             self.end(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             panicked.wait().await;
         }
-        own.broker.shares.unload_if(&self, |_| true);
+        own.broker.coordinators.shares.unload_if(&self, |_| true);
     }
 
     async fn serve(&self, own: &OwnRequests) {
@@ -309,7 +309,7 @@ impl Led {
 
     /// Unloads it if it has nothing to do and no fetch is expected, or lets it rest.
     fn unload_if_unused(&self, own: &OwnRequests) -> bool {
-        own.broker.shares.unload_if(self, |has_sessions| {
+        own.broker.coordinators.shares.unload_if(self, |has_sessions| {
             let (mut state, now) = (lock(&self.state), own.broker.runtime.monotonic());
             let is_expected = has_sessions && now < state.last_fetch + IDLE_MAX;
             if is_expected || !state.is_stored() || state.records.as_ref().and_then(SharePartition::deadline).is_some()

@@ -64,7 +64,7 @@ where
         let mut by_node: BTreeMap<NodeId, Vec<LogId>> = BTreeMap::new();
         for log in open(&all) {
             let key = ShareKey { group: group.to_owned(), log }.coordinator_key();
-            if let Ok(node) = own.broker.share_states.lookup.coordinator(&key, runtime.monotonic()).await {
+            if let Ok(node) = own.broker.coordinators.share_states.lookup.coordinator(&key, runtime.monotonic()).await {
                 by_node.entry(node).or_default().push(log);
             }
         }

@@ -51,51 +51,58 @@ pub(super) fn of_every_node(broker: &Arc<Broker>, timing: compaction::Timing) ->
         restarting(broker, compaction::TASK, move |it| compact(it, timing)),
         restarting(broker, "reopening of logs", |it| {
             let alone = it.cluster.is_none().then(|| it.metadata.clone());
-            reopening::run(it.partitions.clone(), alone)
+            reopening::run(it.replicas.partitions.clone(), alone)
         }),
-        restarting(broker, "logs of deleted topics", |it| soft_deleted::run(it.partitions.clone())),
-        restarting(broker, "removed records", |it| removed::run(it.partitions.clone())),
+        restarting(broker, "logs of deleted topics", |it| soft_deleted::run(it.replicas.partitions.clone())),
+        restarting(broker, "removed records", |it| removed::run(it.replicas.partitions.clone())),
         restarting(broker, "quarantined logs", |it| {
             chronik_replicas::partitions::quarantine::run(
-                it.partitions.clone(),
+                it.replicas.partitions.clone(),
                 it.config.storage.segment.free_bytes_min.as_u64(),
             )
         }),
-        restarting(broker, "logs that cannot be opened", |it| repair::unopened::run(it.repairs.clone())),
-        restarting(broker, "marking of logs", |it| identities::run(it.partitions.clone())),
+        restarting(broker, "logs that cannot be opened", |it| repair::unopened::run(it.replicas.repairs.clone())),
+        restarting(broker, "marking of logs", |it| identities::run(it.replicas.partitions.clone())),
         restarting(broker, "undo", undo::task::run),
         restarting(broker, "retention of the file", undo::retention::run),
         restarting(broker, "transactions in deleted topics", undo::task::store_outcomes),
-        restarting(broker, repair::TASK, |it| repair::run(it.repairs.clone())),
-        restarting(broker, "hand-over of damaged replicas", |it| repair::handing_over::run(it.repairs.clone())),
-        restarting(broker, "removal of replicas", |it| repair::removals::run(it.repairs.clone())),
+        restarting(broker, repair::TASK, |it| repair::run(it.replicas.repairs.clone())),
+        restarting(broker, "hand-over of damaged replicas", |it| {
+            repair::handing_over::run(it.replicas.repairs.clone())
+        }),
+        restarting(broker, "removal of replicas", |it| repair::removals::run(it.replicas.repairs.clone())),
         restarting(broker, scrub::TASK, |it| {
             let storage = &it.config.storage;
             scrub::run(
-                it.repairs.clone(),
+                it.replicas.repairs.clone(),
                 storage.scrub_bytes_per_second.as_u64(),
                 storage.scrub_interval_ms.duration(),
             )
         }),
         restarting(broker, "object store", |it| {
-            it.remote.clone().run_with(it.groups.clone(), Some(it.share_states.clone()))
+            it.replicas
+                .remote
+                .clone()
+                .run_with(it.coordinators.groups.clone(), Some(it.coordinators.share_states.clone()))
         }),
         restarting(broker, "expiry of offsets", move |it| {
-            it.groups.clone().run_expiry(expiry_every, it.metrics.clone())
+            it.coordinators.groups.clone().run_expiry(expiry_every, it.metrics.clone())
         }),
-        restarting(broker, "expiry of transactional ids", |it| it.transactions.clone().run_expiry()),
+        restarting(broker, "expiry of transactional ids", |it| it.coordinators.transactions.clone().run_expiry()),
         restarting(broker, "transactions after a loss", |it| {
-            resolving::run(it.transactions.clone(), it.partitions.clone())
+            resolving::run(it.coordinators.transactions.clone(), it.replicas.partitions.clone())
         }),
-        restarting(broker, "expiry of share states", move |it| it.share_states.clone().run_cleanup(expiry_every)),
-        restarting(broker, "time of expiry", |it| super::downtime::store(it.partitions.clone())),
+        restarting(broker, "expiry of share states", move |it| {
+            it.coordinators.share_states.clone().run_cleanup(expiry_every)
+        }),
+        restarting(broker, "time of expiry", |it| super::downtime::store(it.replicas.partitions.clone())),
         restarting(broker, "expiry of tokens", expiry::run),
         restarting(broker, "receive buffers", review_buffers),
     ];
     if broker.config.listeners().iter().any(|listener| listener.sasl.is_on()) {
         tasks.push(restarting(broker, "revoked logins", revocation::run));
     }
-    if broker.disks.are_several() {
+    if broker.replicas.disks.are_several() {
         tasks.push(restarting(broker, "replicas on disks", tend_disks));
     }
     if let Some(balancing) = &broker.balancing {
@@ -122,7 +129,7 @@ async fn review_buffers(broker: Arc<Broker>) {
 async fn tend_disks(broker: Arc<Broker>) {
     loop {
         let mut has_offered = false;
-        for request in broker.disks.work().await {
+        for request in broker.replicas.disks.work().await {
             let Some(cluster) = &broker.cluster else { break };
             let _is_repeated = cluster.controller_client.send(&request, GIVE_UP_TIMEOUT).await;
             has_offered |= matches!(request, Request::OfferStaleCopies(_));
@@ -130,7 +137,7 @@ async fn tend_disks(broker: Arc<Broker>) {
         if has_offered {
             broker.runtime.sleep(PROMOTE_AFTER).await;
         } else {
-            broker.disks.rest().await;
+            broker.replicas.disks.rest().await;
         }
     }
 }
@@ -139,7 +146,7 @@ async fn tend_disks(broker: Arc<Broker>) {
 async fn report_losses(broker: Arc<Broker>, client: Arc<ControllerClient>, broker_epoch: Offset) {
     loop {
         broker.runtime.sleep(LOSSES_EVERY).await;
-        let logs = broker.partitions.losses_to_report(&broker.metadata.image());
+        let logs = broker.replicas.partitions.losses_to_report(&broker.metadata.image());
         if !logs.is_empty() {
             let _is_repeated = client.send(&Request::ShortenedLogs { broker_epoch, logs }, GIVE_UP_TIMEOUT).await;
         }
@@ -148,13 +155,18 @@ async fn report_losses(broker: Arc<Broker>, client: Arc<ControllerClient>, broke
 
 async fn maintain(broker: Arc<Broker>) {
     let retention_every = broker.config.topics.retention_check_interval_ms.duration();
-    let rules = |log| broker.remote.local_rules(log);
-    maintenance::run(broker.partitions.clone(), retention_every, || broker.maintenance_settings(), rules).await;
+    let rules = |log| broker.replicas.remote.local_rules(log);
+    maintenance::run(broker.replicas.partitions.clone(), retention_every, || broker.maintenance_settings(), rules)
+        .await;
 }
 
 async fn compact(broker: Arc<Broker>, timing: compaction::Timing) {
     let rules = |topic| broker.compaction_rules(topic);
-    broker.compactions.run(broker.partitions.clone(), timing, || broker.compaction_settings(), rules).await;
+    broker
+        .replicas
+        .compactions
+        .run(broker.replicas.partitions.clone(), timing, || broker.compaction_settings(), rules)
+        .await;
 }
 
 /// `replaced` gets a value when another process has registered as this node.
@@ -168,12 +180,12 @@ pub(super) fn of_cluster_node(
     let client = heartbeats.controller_client.clone();
     let epoch = heartbeats.broker_epoch;
     let mut tasks = vec![
-        restarting(broker, "high watermarks", |it| watermarks::run(it.partitions.clone())),
+        restarting(broker, "high watermarks", |it| watermarks::run(it.replicas.partitions.clone())),
         restarting(broker, "free space", move |it| {
             // After a panic, the next refused write reports a full disk again.
             demotion_reasons.set(DemotionReason::NoSpace, None);
             let (free_space, full_message) = free_space(&it.config);
-            let engines = it.partitions.engines().clone();
+            let engines = it.replicas.partitions.engines().clone();
             watch_free_space(
                 it.runtime.clone(),
                 no_space.clone(),
@@ -184,19 +196,19 @@ pub(super) fn of_cluster_node(
             )
         }),
     ];
-    if broker.remote.has_stream_store() {
-        tasks.push(restarting(broker, stream::TASK, |it| it.remote.clone().sweep_stream()));
+    if broker.replicas.remote.has_stream_store() {
+        tasks.push(restarting(broker, stream::TASK, |it| it.replicas.remote.clone().sweep_stream()));
     }
     // Heartbeats continue while the node closes its logs.
     broker.runtime.spawn(async move { drop(replaced.send(keep_sending(heartbeats).await)) });
     let reporting = client.clone();
     tasks.push(restarting(broker, "log ends", move |it| {
-        log_ends::run(it.node, epoch, reporting.clone(), it.metadata.clone(), it.partitions.clone())
+        log_ends::run(it.node, epoch, reporting.clone(), it.metadata.clone(), it.replicas.partitions.clone())
     }));
     let reporting = client.clone();
     tasks.push(restarting(broker, "shortened logs", move |it| report_losses(it, reporting.clone(), epoch)));
     // A new run would not know the outcome of the last request, and leaders would wait for it forever.
-    let Broker { node, metadata, partitions, metrics, .. } = &**broker;
+    let (Broker { node, metadata, metrics, .. }, partitions) = (&**broker, &broker.replicas.partitions);
     let altering = alter_partition::run(*node, epoch, client, metadata.clone(), partitions.clone(), metrics.clone());
     tasks.push(broker.runtime.spawn_essential("in-sync sets", altering));
     tasks

@@ -29,9 +29,9 @@ struct Hold {
 
 /// Without `has_data`, there is nothing that a wrong date could delete.
 pub(super) async fn resume(table: &PartitionTable, config: &Config, has_data: bool) -> io::Result<()> {
-    let state: Option<ExpiryState> = table.engines().read_state_file(EXPIRY).await?;
+    let state: Option<ExpiryState> = table.engines().state_files.read(EXPIRY).await?;
     // A damaged state file may have had any time.
-    let state = state.or_else(|| table.engines().is_state_file_damaged(EXPIRY).then(ExpiryState::default));
+    let state = state.or_else(|| table.engines().state_files.is_damaged(EXPIRY).then(ExpiryState::default));
     if let Some(ExpiryState { time_ms, holds }) = state.filter(|_| has_data) {
         let holds = holds.iter().map(|hold| (Duration::from_millis(hold.left_ms), Timestamp(hold.time_ms)));
         let stored = Stored { time: Timestamp(time_ms), holds: holds.collect() };
@@ -47,7 +47,7 @@ pub(super) async fn store(table: Arc<PartitionTable>) {
     loop {
         // A voter that has got others only replaces a damaged state file.
         let damaged =
-            || engines.is_state_file_damaged(EXPIRY).then(|| Stored { time: Timestamp(0), holds: Vec::new() });
+            || engines.state_files.is_damaged(EXPIRY).then(|| Stored { time: Timestamp(0), holds: Vec::new() });
         if let Some(Stored { time, holds }) = runtime.expiry_to_store().or_else(damaged)
             && (due_at <= runtime.monotonic() || holds.len() != holds_before)
         {
@@ -57,7 +57,7 @@ pub(super) async fn store(table: Arc<PartitionTable>) {
                 time_ms: time.0,
             };
             let state = ExpiryState { time_ms: time.0, holds: holds.into_iter().map(hold).collect() };
-            let is_stored = engines.write_state_file(EXPIRY, state).await.is_ok();
+            let is_stored = engines.state_files.write(EXPIRY, state).await.is_ok();
             due_at = runtime.monotonic() + if is_stored { STORE_EVERY } else { RETRY_AFTER };
         }
         runtime.sleep(LOOK_EVERY).await;

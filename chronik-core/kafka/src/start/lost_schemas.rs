@@ -10,7 +10,7 @@ use std::convert::Infallible;
 /// Whether no engine has the log. Ask before the logs are opened, since that creates the missing ones.
 pub async fn is_missing(engines: &Engines, log: LogId) -> bool {
     engines.others_with(log, "").is_empty()
-        && !engines.for_metadata().list().await.is_ok_and(|logs| logs.contains(&log))
+        && !engines.registry.for_metadata().list().await.is_ok_and(|logs| logs.contains(&log))
 }
 
 /// Fails if the metadata cannot be written. The registry must not start then.

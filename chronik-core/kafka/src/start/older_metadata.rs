@@ -9,13 +9,13 @@ use std::convert::Infallible;
 /// Call it when the logs are open, and before clients are served. Fails if the metadata cannot be written.
 pub(crate) async fn skip_numbers(metadata: &MetadataLog, table: &PartitionTable) -> Result<(), String> {
     // An operator accepts an older data directory by moving the list of disks away.
-    let is_suspected = table.engines().disk_state().is_some_and(|state| state.doubts_metadata);
+    let is_suspected = table.engines().disks.state().is_some_and(|state| state.doubts_metadata);
     skip(metadata, table, is_suspected).await?;
     // The logs that stay are marked as newer, which also protects them at later starts. After a failure, the next start
     // repeats all this.
     if is_suspected && table.settle_unnamed().await {
         table.engines().trust_metadata();
-        let _is_repeated = table.engines().record_disks(None).await;
+        let _is_repeated = table.engines().disks.record(None).await;
     }
     Ok(())
 }

@@ -28,11 +28,11 @@ pub(super) async fn first_comparison(runtime: &Runtime) {
 }
 
 pub(super) async fn read_state_files(table: &PartitionTable) -> io::Result<()> {
-    let mut behind_until = table.engines().read_state_file(CLOCK).await?;
-    if table.engines().is_state_file_damaged(CLOCK) {
+    let mut behind_until = table.engines().state_files.read(CLOCK).await?;
+    if table.engines().state_files.is_damaged(CLOCK) {
         // The clock may have been behind until now.
         behind_until = table.runtime().wall().0;
-        let _stays_in_the_status = table.engines().write_state_file(CLOCK, behind_until).await;
+        let _stays_in_the_status = table.engines().state_files.write(CLOCK, behind_until).await;
     }
     *lock(&table.totals().clock_behind_until) = Timestamp(behind_until);
     table.engines().read_created().await
@@ -50,8 +50,8 @@ async fn record_clock(table: Arc<PartitionTable>) {
             *known = clock::behind_until(*known, own, corrected);
         }
         let until = *lock(known);
-        let is_outdated = until != stored || table.engines().is_state_file_damaged(CLOCK);
-        if is_outdated && table.engines().write_state_file(CLOCK, until.0).await.is_ok() {
+        let is_outdated = until != stored || table.engines().state_files.is_damaged(CLOCK);
+        if is_outdated && table.engines().state_files.write(CLOCK, until.0).await.is_ok() {
             stored = until;
         }
     }
@@ -63,12 +63,12 @@ pub(super) fn spawn(broker: &Arc<Broker>, turns_away: watch::Sender<bool>) -> Ve
             restarting(broker, "clock", |it| {
                 it.runtime.clone().watch_own_clock(it.node, it.config.topics.undo_ms.duration())
             }),
-            restarting(broker, "storage waits", |it| waits::run(it.partitions.clone(), |_| false)),
+            restarting(broker, "storage waits", |it| waits::run(it.replicas.partitions.clone(), |_| false)),
         ];
     };
     let client = cluster.controller_client.clone();
     let report_wait = {
-        let (client, table) = (client.clone(), broker.partitions.clone());
+        let (client, table) = (client.clone(), broker.replicas.partitions.clone());
         move |wait| {
             *lock(&client.data_directory_error) = match table.totals().data_directory.fault() {
                 Some(Fault::Failing(why)) => Some(why),
@@ -82,16 +82,16 @@ pub(super) fn spawn(broker: &Arc<Broker>, turns_away: watch::Sender<bool>) -> Ve
         client: client.clone(),
         status: cluster.status.clone(),
         metadata: broker.metadata.clone(),
-        table: broker.partitions.clone(),
+        table: broker.replicas.partitions.clone(),
         session: broker.config.cluster.session_timeout_ms.duration(),
         turns_away,
     });
     vec![
-        restarting(broker, "storage waits", move |it| waits::run(it.partitions.clone(), report_wait.clone())),
-        restarting(broker, "clock", |it| record_clock(it.partitions.clone())),
+        restarting(broker, "storage waits", move |it| waits::run(it.replicas.partitions.clone(), report_wait.clone())),
+        restarting(broker, "clock", |it| record_clock(it.replicas.partitions.clone())),
         restarting(broker, "large packets", move |it| {
             client.own_demotion_reasons.set(DemotionReason::LargePackets, None);
-            large_packets::run(client.clone(), it.metadata.clone(), it.partitions.clone())
+            large_packets::run(client.clone(), it.metadata.clone(), it.replicas.partitions.clone())
         }),
         restarting(broker, "release of partitions", move |_| release.clone().run()),
     ]
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
     use chronik_core::ids::NodeId;
     use chronik_replicas::engines::Engines;
-    use chronik_replicas::engines::state_files::StateFiles;
+    use chronik_replicas::engines::state_files::StateFileStore;
     use chronik_replicas::partitions::NoPeers;
     use chronik_replicas::partitions::partition::PartitionContext;
     use chronik_runtime::Runtime;
@@ -113,7 +113,7 @@ mod tests {
     /// Has an empty file for the clock, and no other.
     struct EmptyClock;
 
-    impl StateFiles for EmptyClock {
+    impl StateFileStore for EmptyClock {
         fn read(&self, name: &str) -> io::Result<Vec<u8>> {
             if name == CLOCK { Ok(Vec::new()) } else { Err(io::ErrorKind::NotFound.into()) }
         }
@@ -125,14 +125,14 @@ mod tests {
 
     #[tokio::test]
     async fn a_damaged_state_file_is_named_and_the_clock_counts_as_behind_until_the_start() {
-        let mut engines = Engines::only("memory", Arc::new(MemoryEngine::new(1 << 20)));
-        engines.state_files = Some(Arc::new(EmptyClock));
+        let engines = Engines::only("memory", Arc::new(MemoryEngine::new(1 << 20)));
+        engines.state_files.keep_in(Arc::new(EmptyClock));
         let runtime = Runtime::tokio(Clock::start()).expect("a thread");
         let table =
             PartitionTable::new(Arc::new(engines), PartitionContext::new(NodeId(1), Arc::new(NoPeers), runtime));
         let started = table.runtime().wall();
         read_state_files(&table).await.expect("readable");
-        assert_eq!(Vec::from_iter(table.engines().damaged_state_files().iter().map(|file| file.name)), [CLOCK]);
+        assert_eq!(Vec::from_iter(table.engines().state_files.damaged().iter().map(|file| file.name)), [CLOCK]);
         assert!(*lock(&table.totals().clock_behind_until) >= started);
     }
 }

@@ -8,6 +8,7 @@ pub mod task;
 
 use crate::audited::config_change_event;
 use crate::broker::Broker;
+use crate::broker::BrokerReplicas;
 use crate::handler::Call;
 use crate::operations::Outcome;
 use crate::resolve;
@@ -25,11 +26,11 @@ use std::convert::Infallible;
 
 /// Whether this is a deleted topic of a single broker that has no logs. The metadata keeps it until there is space to
 /// erase it.
-fn is_gone(broker: &Broker, soft_deleted: &Restorable<'_>) -> bool {
+fn is_gone(replicas: &BrokerReplicas, soft_deleted: &Restorable<'_>) -> bool {
     let mut logs = (0..)
         .zip(&soft_deleted.topic.partitions)
         .map(|(partition, _)| LogId { topic: soft_deleted.topic.id, partition });
-    soft_deleted.is_topic() && logs.all(|log| broker.partitions.soft_deleted.is_missing(log))
+    soft_deleted.is_topic() && logs.all(|log| replicas.partitions.soft_deleted.is_missing(log))
 }
 
 /// Refuses a restore on a single broker that lacks logs of the topic. In a cluster, the controller knows of such logs.
@@ -41,7 +42,7 @@ fn check_logs(broker: &Broker, name: &str, command: &Command) -> Result<(), Undo
     let image = broker.metadata.image();
     let Some(topic) = image.soft_deleted_topic(*id).filter(|topic| *topic.name == *name) else { return Ok(()) };
     let logs = (0..).zip(&topic.partitions).map(|(partition, _)| LogId { topic: *id, partition });
-    let lacking = logs.filter(|log| broker.partitions.lacks_soft_deleted_log(*log));
+    let lacking = logs.filter(|log| broker.replicas.partitions.lacks_soft_deleted_log(*log));
     let names = Vec::from_iter(lacking.map(|log| format!("{name}-{}", log.partition)));
     if names.is_empty() { Ok(()) } else { Err(UndoError::without_logs(&names)) }
 }
@@ -58,7 +59,7 @@ pub(super) fn list_visible(call: &Call, image: &Image) -> Vec<SoftDeleted> {
 
 /// What can be restored of all topics.
 pub fn restorable(broker: &Broker, image: &Image) -> Vec<SoftDeleted> {
-    let all = image.restorable().filter(|kept| !is_gone(broker, kept)).map(|kept| SoftDeleted {
+    let all = image.restorable().filter(|kept| !is_gone(&broker.replicas, kept)).map(|kept| SoftDeleted {
         topic: kept.topic.name.to_string(),
         id: resolve::uuid(kept.topic.id).to_string(),
         key: Text(kept.topic.id),
@@ -72,8 +73,9 @@ pub fn restorable(broker: &Broker, image: &Image) -> Vec<SoftDeleted> {
 
 pub(super) async fn run(call: Call, Undo { commands, dry_run }: Undo) -> Outcome<()> {
     let commands: Vec<_> = commands.into_iter().map(|(name, Text(command))| (name, command)).collect();
-    let is_lost =
-        |id| call.broker.metadata.image().restorable().any(|it| it.topic.id == id && is_gone(&call.broker, &it));
+    let is_lost = |id| {
+        call.broker.metadata.image().restorable().any(|it| it.topic.id == id && is_gone(&call.broker.replicas, &it))
+    };
     if let Some((name, _)) = commands.iter().find(|(_, it)| matches!(it, Command::Restore(id, _) if is_lost(*id))) {
         let why = format!("topic {name} cannot be restored: its logs were deleted. Create it again");
         return Err(with_message(ErrorCode::UNKNOWN_TOPIC_ID, why));
@@ -95,10 +97,10 @@ pub(super) async fn run(call: Call, Undo { commands, dry_run }: Undo) -> Outcome
 /// Records a command in the audit log. Those that nodes send by themselves are not recorded.
 fn record(call: &Call, name: &str, command: &Command) {
     if !matches!(command, Command::Hide(..) | Command::StoreOutcomes(..))
-        && call.broker.audit.wants(Kind::Other, audit::Outcome::Allowed)
+        && call.broker.security.audit.wants(Kind::Other, audit::Outcome::Allowed)
     {
         let resource = ConfigResource::Topic(name.to_owned());
         let change = ConfigChange { resource, name: UNDO.into(), before: None, after: Some(command.to_string()) };
-        call.broker.audit.record(config_change_event(&call.context, change));
+        call.broker.security.audit.record(config_change_event(&call.context, change));
     }
 }

@@ -4,6 +4,7 @@
 
 use super::is_gone;
 use crate::broker::Broker;
+use crate::broker::BrokerReplicas;
 use crate::operations;
 use chronik_config::Engine;
 use chronik_core::copies::LogLocation;
@@ -44,7 +45,7 @@ pub async fn run(broker: Arc<Broker>) {
         let had_restorable = std::mem::replace(&mut has_restorable, image.restorable().next().is_some());
         let mut pause = PAUSE_MAX;
         if has_restorable {
-            let refused = refusing_engines(&broker, &image);
+            let refused = refusing_engines(&broker.replicas, &image);
             // Refusals from before anything was soft-deleted may be old. If the lack of space lasts, clients repeat
             // their requests.
             pause =
@@ -58,14 +59,14 @@ pub async fn run(broker: Arc<Broker>) {
         drop(image);
         broker.runtime.sleep(PAUSE_MIN).await;
         let _is_due =
-            broker.runtime.timeout(pause - PAUSE_MIN, broker.partitions.soft_deleted.changed.notified()).await;
+            broker.runtime.timeout(pause - PAUSE_MIN, broker.replicas.partitions.soft_deleted.changed.notified()).await;
     }
 }
 
 /// Runs forever, on every node. Transactions in deleted topics wait for it.
 pub async fn store_outcomes(broker: Arc<Broker>) {
     loop {
-        let commands = broker.transactions.sender.outcomes.take().await;
+        let commands = broker.coordinators.transactions.sender.outcomes.take().await;
         if !commands.is_empty() {
             send(&broker, commands).await;
         }
@@ -81,7 +82,7 @@ async fn send(broker: &Broker, commands: Vec<(String, Command)>) -> bool {
         };
         let mut decided = propose().await;
         if broker.cluster.is_none() && matches!(decided, Err(ProposeError::Unavailable(Refused::Full))) {
-            delete_first(broker, commands.clone()).await;
+            delete_first(&broker.replicas, commands.clone()).await;
             // At once, before producers have used the space.
             decided = propose().await;
         }
@@ -102,8 +103,8 @@ async fn send(broker: &Broker, commands: Vec<(String, Command)>) -> bool {
 
 /// Deletes what these commands would erase or hide. If the metadata of a single broker has no space either, this must
 /// come before the commands.
-async fn delete_first(broker: &Broker, commands: Vec<(String, Command)>) {
-    let table = &broker.partitions;
+async fn delete_first(replicas: &BrokerReplicas, commands: Vec<(String, Command)>) {
+    let table = &replicas.partitions;
     let mut trims = Vec::new();
     for (_, command) in commands {
         match command {
@@ -127,7 +128,8 @@ async fn delete_first(broker: &Broker, commands: Vec<(String, Command)>) {
 
 async fn hide(broker: &Broker) {
     loop {
-        let (wanted, image) = (broker.partitions.soft_deleted.to_hide(HIDDEN_PER_REQUEST_MAX), broker.metadata.image());
+        let (wanted, image) =
+            (broker.replicas.partitions.soft_deleted.to_hide(HIDDEN_PER_REQUEST_MAX), broker.metadata.image());
         let mut by_topic = BTreeMap::<TopicId, Vec<_>>::new();
         wanted.iter().for_each(|(log, hidden)| by_topic.entry(log.topic).or_default().push((log.partition, *hidden)));
         let command = |(id, hidden)| Some((image.topic_by_id(id)?.name.to_string(), Command::Hide(id, hidden)));
@@ -135,18 +137,18 @@ async fn hide(broker: &Broker) {
         if wanted.is_empty() || !commands.is_empty() && !send(broker, commands).await {
             return;
         }
-        broker.partitions.soft_deleted.hidden(&wanted);
+        broker.replicas.partitions.soft_deleted.hidden(&wanted);
     }
 }
 
 /// The storage engines, or their disks, that have refused records since the last call.
-fn refusing_engines(broker: &Broker, image: &Image) -> BTreeSet<LogLocation> {
-    let listed = broker.partitions.totals().refusing.take().into_iter();
+fn refusing_engines(replicas: &BrokerReplicas, image: &Image) -> BTreeSet<LogLocation> {
+    let listed = replicas.partitions.totals().refusing.take().into_iter();
     let refusing = listed
-        .filter_map(|id| broker.partitions.get(id.topic, id.partition))
-        .filter(|partition| partition.take_refusal());
+        .filter_map(|id| replicas.partitions.get(id.topic, id.partition))
+        .filter(|partition| partition.listed.take_refusal());
     let location =
-        |id: LogId| Some(broker.partitions.engines().location(id, &image.topic_by_id(id.topic)?.config.storage));
+        |id: LogId| Some(replicas.partitions.engines().location(id, &image.topic_by_id(id.topic)?.config.storage));
     refusing.filter_map(|partition| location(partition.id())).collect()
 }
 
@@ -162,13 +164,13 @@ async fn reclaim_space(
     freeing: &mut BTreeMap<LogLocation, Monotonic>,
 ) -> Duration {
     let (mut pause, mut erased, mut has_trimmed) = (PAUSE_MAX, Vec::new(), false);
-    for (engine, bytes) in broker.partitions.soft_deleted_bytes_by_location() {
+    for (engine, bytes) in broker.replicas.partitions.soft_deleted_bytes_by_location() {
         let mut needed = 0;
         let mut restorable: Vec<Restorable<'_>> = image
             .restorable()
             .filter(|restorable| bytes.get(&restorable.topic.id).is_some_and(|bytes| *bytes > 0))
             .collect();
-        if let Some((total, free)) = broker.partitions.engines().device_of(&engine) {
+        if let Some((total, free)) = broker.replicas.partitions.engines().device_of(&engine) {
             let is_built_in = engine.engine() == Engine::Segment.word();
             let reserved = if is_built_in { broker.config.storage.segment.free_bytes_min.as_u64() } else { 0 };
             let soft_deleted_bytes: u64 = restorable.iter().map(|restorable| bytes[&restorable.topic.id]).sum();
@@ -182,7 +184,7 @@ async fn reclaim_space(
         // After the last deletion, the free space is measured once more.
         let now = broker.runtime.monotonic();
         let mut since = freeing.remove(&engine);
-        if needed > 0 && broker.disks.frees_space(&engine).await {
+        if needed > 0 && broker.replicas.disks.frees_space(&engine).await {
             freeing.insert(engine.clone(), *since.get_or_insert(now));
         }
         let awaits_tests = since.is_some_and(|since| now < since + TESTS_MAX);
@@ -201,8 +203,8 @@ async fn reclaim_space(
     }
     if erase(broker, &erased, "this node needs the space").await || has_trimmed {
         // Engines may free the space a little later. Refusals until then are no reason to erase more.
-        broker.runtime.sleep(PAUSE_MAX / 2 + broker.disks.measuring_time()).await;
-        refusing_engines(broker, image);
+        broker.runtime.sleep(PAUSE_MAX / 2 + broker.replicas.disks.measuring_time()).await;
+        refusing_engines(&broker.replicas, image);
     }
     pause.max(PAUSE_MIN)
 }
@@ -215,20 +217,20 @@ async fn trim_uploaded(broker: &Broker, image: &Image, restorable: &[Restorable<
             let log = LogId { topic: topic.id, partition };
             // The eligible replicas are those that a restore puts in sync.
             if let Some(pointer) = image.pointer(log).filter(|pointer| pointer.has_records())
-                && broker.remote.may_trim(&state.elr)
-                && let Some(local_start) = broker.partitions.start_of_soft_deleted(log).await
+                && broker.replicas.remote.may_trim(&state.elr)
+                && let Some(local_start) = broker.replicas.partitions.start_of_soft_deleted(log).await
             {
                 let asked_at = broker.runtime.monotonic();
                 let (redundant_end, outcome) =
-                    broker.remote.redundant_end_of_deleted(log, &topic.name, &pointer, local_start).await;
+                    broker.replicas.remote.redundant_end_of_deleted(log, &topic.name, &pointer, local_start).await;
                 let now = broker.runtime.monotonic();
                 if outcome.is_err() {
                     in_vain += now.0.saturating_sub(asked_at.0);
                 }
                 has_trimmed |= if redundant_end < pointer.floor() {
-                    broker.partitions.trim_soft_deleted_in_part(log, redundant_end, outcome.is_err()).await
+                    broker.replicas.partitions.trim_soft_deleted_in_part(log, redundant_end, outcome.is_err()).await
                 } else {
-                    broker.partitions.trim_soft_deleted(log, redundant_end).await
+                    broker.replicas.partitions.trim_soft_deleted(log, redundant_end).await
                 };
                 if in_vain >= TRIMS_MAX || has_trimmed && now >= began + TRIMS_MAX {
                     return has_trimmed;
@@ -269,6 +271,6 @@ async fn erase_expired(broker: &Broker, image: &Image) {
 
 /// Erases the deleted topics of a single broker that have no logs, as after a restart with the memory engine.
 async fn erase_missing(broker: &Broker, image: &Image) {
-    let gone: Vec<_> = image.restorable().filter(|restorable| is_gone(broker, restorable)).collect();
+    let gone: Vec<_> = image.restorable().filter(|restorable| is_gone(&broker.replicas, restorable)).collect();
     erase(broker, &gone, "their logs are missing").await;
 }

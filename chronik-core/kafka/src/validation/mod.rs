@@ -140,7 +140,7 @@ impl Questions {
             return Err(late());
         }
         // A late answer still fills the cache.
-        let fetched = runtime.spawn_with_result(broker.schemas.fetch(subject, *id));
+        let fetched = runtime.spawn_with_result(broker.coordinators.schemas.fetch(subject, *id));
         let why = match runtime.timeout_at(deadline, fetched).await {
             Ok(Ok(Ok(known))) => return Ok(known),
             // No subject can have this name.

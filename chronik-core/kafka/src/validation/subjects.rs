@@ -152,7 +152,7 @@ impl Leader {
     /// The schema with this id, if it is known whether there is one.
     fn find(&mut self, asked: Asked<'_>, sources: &Sources<'_>) -> Option<Option<Arc<Known>>> {
         let Asked { topic, rules, rule, part, id } = asked;
-        let cached = sources.broker.schemas.cached(&rules.context, id, sources.now);
+        let cached = sources.broker.coordinators.schemas.cached(&rules.context, id, sources.now);
         if cached.is_some() && self.answers.is_empty() {
             return Some(cached);
         }

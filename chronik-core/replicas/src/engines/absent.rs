@@ -33,15 +33,15 @@ pub struct Orders {
 }
 
 #[derive(Default)]
-pub(super) struct Absent {
+pub struct Absent {
     /// The engines that have files, and cannot be used or are not configured.
-    pub engines: Mutex<BTreeSet<String>>,
+    pub(super) engines: Mutex<BTreeSet<String>>,
     /// The replicas that one of them may have served before this start.
-    pub doubtful: Mutex<BTreeSet<LogId>>,
+    pub(super) doubtful: Mutex<BTreeSet<LogId>>,
     /// The replicas of [`Orders::serve_copies`] that have not been opened.
-    pub given_up: Mutex<BTreeSet<LogId>>,
+    pub(super) given_up: Mutex<BTreeSet<LogId>>,
     /// The replicas whose logs were given up, until the table has the logs that replace them.
-    pub replaced: Mutex<BTreeSet<LogId>>,
+    pub(super) replaced: Mutex<BTreeSet<LogId>>,
 }
 
 fn is_blank(log: &Found) -> bool {
@@ -75,7 +75,7 @@ impl Copies<'_> {
         };
         let best = (0..others.len()).max_by_key(|index| rank(&others[*index]));
         let Some(index) = best.filter(|index| rank(&others[*index]) > rank(&serving)) else { return Ok(serving) };
-        let Some((_, image)) = self.engines.metadata() else { return Ok(serving) };
+        let Some((_, image)) = self.engines.owner.metadata() else { return Ok(serving) };
         if is_incomplete(&*others[index].named.log).await.map_err(|why| log_error(id, why))? {
             return Ok(serving);
         }
@@ -100,7 +100,7 @@ impl Copies<'_> {
     /// Stores the copy role of a log that this process has created, if that has failed in the first attempt.
     pub(super) async fn complete_replacement(self, log: &mut Found) -> Result<(), LogError> {
         let Self { engines, id } = self;
-        let Some((_, image)) = engines.metadata() else { return Ok(()) };
+        let Some((_, image)) = engines.owner.metadata() else { return Ok(()) };
         let is_new = is_blank(log) && !lock(&engines.absent.doubtful).contains(&id);
         if is_new && image.topic_by_id(id.topic).is_some_and(|topic| engines.may_be_absent(&image, topic)) {
             put_replacement_role(id, log, &image).await?;
@@ -142,19 +142,45 @@ impl Copies<'_> {
     }
 }
 
-impl Engines {
-    /// Records an engine that has files, and cannot be used or is not configured.
-    pub fn set_absent(&self, name: &str) {
-        lock(&self.absent.engines).insert(name.to_owned());
+impl Absent {
+    /// The engine can be used now.
+    pub(super) fn remove(&self, name: &str) {
+        let mut engines = lock(&self.engines);
+        if engines.remove(name) && engines.is_empty() {
+            lock(&self.doubtful).clear();
+        }
     }
 
+    /// Records an engine that has files, and cannot be used or is not configured.
+    pub fn add(&self, name: &str) {
+        lock(&self.engines).insert(name.to_owned());
+    }
+
+    /// Whether the replica may serve a log that lacks records.
+    pub fn is_given_up(&self, id: LogId) -> bool {
+        lock(&self.given_up).contains(&id)
+    }
+
+    /// Whether the log that was just opened replaces one that was given up. It says so only once.
+    pub(crate) fn take_replacement(&self, id: LogId) -> bool {
+        lock(&self.replaced).remove(&id)
+    }
+
+    /// Takes back [`Orders::serve_copies`] for the other replicas.
+    pub fn give_up_only(&self, logs: &[LogId]) {
+        lock(&self.given_up).retain(|id| logs.contains(id));
+    }
+}
+
+impl Engines {
     /// Whether an absent engine may have logs of the topic. A topic without these configurations has never left `segment`.
     pub(super) fn may_be_absent(&self, image: &Image, topic: &Topic) -> bool {
         if lock(&self.absent.engines).is_empty() {
             return false;
         }
         let own = image.overrides(&ConfigResource::Topic(topic.name.to_string()));
-        let is_volatile = self.stored(&topic.config.storage).is_some_and(|it| it.survives == Survives::Nothing);
+        let is_volatile =
+            self.registry.stored(&topic.config.storage).is_some_and(|it| it.survives == Survives::Nothing);
         [STORAGE, MOVE].iter().any(|name| own.contains_key(*name)) && !is_volatile
     }
 
@@ -162,21 +188,17 @@ impl Engines {
     /// has no copy role. Topics of a release in which they did not choose have no engine of their own, and no topic
     /// moves to a volatile one.
     pub(super) fn may_have_moved(&self, id: LogId) -> bool {
-        let Some((_, image)) = self.metadata() else { return false };
+        let Some((_, image)) = self.owner.metadata() else { return false };
         image.topic_by_id(id.topic).is_some_and(|topic| {
             image.overrides(&ConfigResource::Topic(topic.name.to_string())).contains_key(STORAGE)
-                && self.stored(&topic.config.storage).is_some_and(|it| it.survives != Survives::Nothing)
+                && self.registry.stored(&topic.config.storage).is_some_and(|it| it.survives != Survives::Nothing)
         })
-    }
-
-    pub(crate) fn may_have_transactions(&self) -> bool {
-        self.metadata().is_none_or(|(_, image)| image.topic(chronik_core::names::TRANSACTION_STATE).is_some())
     }
 
     /// Records the replicas that this node had before its start. Call it before their logs are opened.
     pub fn expect_replicas(&self, node: NodeId, image: &Image) {
         self.expect_created(node, image);
-        self.expect_lost_ends(node, image);
+        self.lost_ends.expect(node, image, |id| self.paired_log(id).is_some());
         for topic in image.topics() {
             let own = (0..).zip(&topic.partitions).filter(|(_, state)| state.replicas.contains(&node));
             let closed = own.map(|(partition, _)| LogId { topic: topic.id, partition });
@@ -188,21 +210,6 @@ impl Engines {
                 lock(&self.absent.given_up).extend(closed);
             }
         }
-    }
-
-    /// Whether the replica may serve a log that lacks records.
-    pub fn is_given_up(&self, id: LogId) -> bool {
-        lock(&self.absent.given_up).contains(&id)
-    }
-
-    /// Whether the log that was just opened replaces one that was given up. It says so only once.
-    pub(crate) fn take_replacement(&self, id: LogId) -> bool {
-        lock(&self.absent.replaced).remove(&id)
-    }
-
-    /// Takes back [`Orders::serve_copies`] for the other replicas.
-    pub fn give_up_only(&self, logs: &[LogId]) {
-        lock(&self.absent.given_up).retain(|id| logs.contains(id));
     }
 
     /// Opens a replica of which no log is known to have the records. `found` are its other logs, and `failure` is why one
@@ -225,7 +232,7 @@ impl Engines {
             LogError::NotConfigured { name: absent, .. } => copy.is_some() || absent != name,
             _ => false,
         };
-        let is_given_up = self.is_given_up(id) && failure.as_ref().is_none_or(is_gone);
+        let is_given_up = self.absent.is_given_up(id) && failure.as_ref().is_none_or(is_gone);
         match (failure, &copy) {
             (Some(LogError::NotConfigured { name, .. }), Some(copy)) if !is_given_up => {
                 let copy = copy.named.engine.clone();
@@ -239,7 +246,7 @@ impl Engines {
         }
         let absent: Vec<String> = lock(&self.absent.engines).iter().cloned().collect();
         let may_return = lock(&self.absent.doubtful).contains(&id)
-            || lock(&self.created.expected).contains(&id)
+            || self.created.is_expected(id)
             || copy.is_some() && !absent.is_empty();
         if options.mode == OpenMode::Existing && (is_given_up || !may_return) {
             return Err(EngineError::NotFound(id).into());
@@ -257,7 +264,7 @@ impl Engines {
             None => Copies::of(self, id).create(name, options, unsynced).await?,
         };
         lock(&self.absent.replaced).extend(is_given_up.then_some(id));
-        let Some((_, image)) = self.metadata() else { return Ok(log) };
+        let Some((_, image)) = self.owner.metadata() else { return Ok(log) };
         if is_given_up || image.topic_by_id(id.topic).is_some_and(|topic| self.may_be_absent(&image, topic)) {
             put_replacement_role(id, &mut log, &image).await?;
         }

@@ -76,7 +76,7 @@ impl Saved<'_> {
         let Some((engines, id)) = self.of else { return self.put(bytes, None, others).await };
         // Parts must last as long as the records.
         let is_large = bytes.len() > engines.whole_checkpoint_bytes_max
-            && engines.metadata.capabilities().survives == Survives::PowerLoss;
+            && engines.registry.for_metadata().capabilities().survives == Survives::PowerLoss;
         let has_parts = self.head().await?.is_some();
         if !is_large && !has_parts {
             return self.put(bytes, None, others).await;
@@ -180,7 +180,12 @@ impl Engines {
     /// `None` if the log is missing or damaged.
     async fn checkpoint_log(&self, id: LogId, mode: OpenMode) -> Result<Option<Arc<dyn Wal>>, WalError> {
         lock(&self.checkpoint_logs).insert(id);
-        match self.metadata.open(counterpart(id), OpenOptions { mode, segment_bytes: SEGMENT_BYTES }).await {
+        match self
+            .registry
+            .for_metadata()
+            .open(counterpart(id), OpenOptions { mode, segment_bytes: SEGMENT_BYTES })
+            .await
+        {
             Ok(log) => Ok(Some(log)),
             Err(EngineError::NotFound(_) | EngineError::Corrupt { .. }) => Ok(None),
             Err(EngineError::Full) => Err(WalError::Full),
@@ -250,7 +255,7 @@ impl Engines {
 
     pub(super) async fn delete_checkpoint_log(&self, id: LogId) -> Result<(), EngineError> {
         if lock(&self.checkpoint_logs).contains(&id) {
-            match self.metadata.delete(counterpart(id)).await {
+            match self.registry.for_metadata().delete(counterpart(id)).await {
                 Ok(()) | Err(EngineError::NotFound(_)) => drop(lock(&self.checkpoint_logs).remove(&id)),
                 Err(why) => return Err(why),
             }

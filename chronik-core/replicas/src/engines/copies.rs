@@ -54,7 +54,8 @@ impl<'a> Copies<'a> {
     /// The locations of its former logs.
     pub fn former(self) -> Vec<LogLocation> {
         self.engines
-            .disk_state()
+            .disks
+            .state()
             .map(|state| state.former_disks(self.id).map(LogLocation::Disk).collect())
             .unwrap_or_default()
     }
@@ -70,7 +71,8 @@ impl<'a> Copies<'a> {
         let _guard = replica.exclusive.lock().await;
         let (mut listed, serving) = (self.listed(), self.serving());
         // Without further disks, a log of the built-in engine is listed only once it has been opened.
-        if listed.is_empty() && self.engines.disk_state().is_none() && self.engines.stored(BUILT_IN).is_some() {
+        if listed.is_empty() && self.engines.disks.state().is_none() && self.engines.registry.stored(BUILT_IN).is_some()
+        {
             listed.push(LogLocation::of_engine(BUILT_IN));
         }
         let (mut listing, mut logs) = (Listing::default(), Vec::new());
@@ -112,7 +114,7 @@ impl<'a> Copies<'a> {
         let value = |key| Pending::start(|done| log.meta_get(key, done));
         let checkpoint = value(checkpoint::META_KEY).await?.and_then(|bytes| Checkpoint::decode(&bytes));
         let is_stray = matches!(self.engines.judge(self.id, owner.as_ref(), log), Verdict::Stray(_));
-        let node = self.engines.metadata().map(|(node, _)| node);
+        let node = self.engines.owner.metadata().map(|(node, _)| node);
         Ok(Copy {
             is_readable: true,
             role,
@@ -129,7 +131,7 @@ impl<'a> Copies<'a> {
 
     pub(super) async fn open_locked(self, location: &LogLocation) -> Result<Found, LogError> {
         // The engine keeps the log open with these options, and it may serve or become the copy of a move.
-        let image = self.engines.metadata().map(|(_, image)| image);
+        let image = self.engines.owner.metadata().map(|(_, image)| image);
         let topic = image.as_ref().and_then(|image| image.existing_or_soft_deleted(self.id.topic));
         let segment_bytes = topic.map_or(SEGMENT_BYTES, |topic| topic.config.segment_bytes);
         let options = OpenOptions { mode: OpenMode::Existing, segment_bytes };

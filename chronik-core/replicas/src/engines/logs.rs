@@ -196,7 +196,7 @@ impl Engines {
             open.get_or_insert_with(|| Arc::new(PairedLog::new(serving))).clone()
         };
         lock(&replica.retired).take();
-        if let Some(Err(why)) = self.engine_of_disk(&log.serving().location) {
+        if let Some(Err(why)) = self.disks.engine(&log.serving().location) {
             // The disk has failed meanwhile, and this log was not yet among those that fail with it.
             log.retire(WalError::Failed(Cause::new(why.to_string())));
             return Err(why);
@@ -217,17 +217,17 @@ impl Engines {
         options: OpenOptions,
         unsynced: Unsynced,
     ) -> Result<Found, LogError> {
-        let mut names = self.locations_in(name, id);
-        let of_other = other.into_iter().flat_map(|other| self.locations_in(other, id));
+        let mut names = self.disks.locations_in(name, id);
+        let of_other = other.into_iter().flat_map(|other| self.disks.locations_in(other, id));
         for location in Copies::of(self, id).listed().into_iter().chain(of_other) {
             if !names.contains(&location) {
                 names.push(location);
             }
         }
         // While a log is being rebuilt, only the built-in engine may have it. That is not listed if no plug-in has a log.
-        let is_unlisted = self.disks.is_none() && !names.iter().any(|it| it.disk().is_some());
-        if self.was_created(id) && lock(&self.replica(id).kept_by).is_empty() && is_unlisted {
-            names.extend(self.stored(BUILT_IN).map(|_| LogLocation::of_engine(BUILT_IN)));
+        let is_unlisted = self.disks.set.is_none() && !names.iter().any(|it| it.disk().is_some());
+        if self.created.contains(id) && lock(&self.replica(id).kept_by).is_empty() && is_unlisted {
+            names.extend(self.registry.stored(BUILT_IN).map(|_| LogLocation::of_engine(BUILT_IN)));
         }
         // A move compares two logs and chooses between them, so both must keep what they have.
         let unsynced = if names.len() <= 1 { unsynced } else { Unsynced::BeforeOpening };
@@ -264,10 +264,10 @@ impl Engines {
         if let Some(failure) = failure.filter(|_| may_open_later && serving.named.location.engine() != BUILT_IN) {
             return Err(failure);
         }
-        if self.lost_end(id) == Some(LostEnd::Ordered) {
+        if self.lost_ends.get(id) == Some(LostEnd::Ordered) {
             serving = Copies::of(self, id).best_after_truncation(serving, &mut found).await?;
         }
-        if self.is_given_up(id) && !self.orders.serve_copies.is_empty() {
+        if self.absent.is_given_up(id) && !self.orders.serve_copies.is_empty() {
             tracing::warn!(log = %id, "--serve-copy has no effect on this replica, unless its log is damaged: remove the option before the next start");
         }
         match serving.role {
@@ -310,10 +310,10 @@ impl Engines {
 
     /// See [`chronik_core::wal::WalEngine::salvage`]. It is for the logs in the built-in engine.
     pub(crate) async fn salvage(&self, id: LogId, offset: Offset, truncates: bool) -> Result<bool, EngineError> {
-        if self.disks.is_none() {
-            return self.metadata.salvage(id, offset, truncates).await;
+        if self.disks.set.is_none() {
+            return self.registry.for_metadata().salvage(id, offset, truncates).await;
         }
-        for location in self.locations_in(BUILT_IN, id) {
+        for location in self.disks.locations_in(BUILT_IN, id) {
             if let Ok(engine) = self.engine(&location)
                 && engine.salvage(id, offset, truncates).await?
             {
@@ -341,7 +341,7 @@ impl Engines {
         if lock(&replica.kept_by).is_empty() {
             lock(&self.replicas).remove(&id);
             lock(&self.owner.unnamed).remove(&id);
-        } else if self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none()) {
+        } else if self.owner.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none()) {
             lock(&self.owner.unnamed).insert(id, Unnamed::Removed);
             self.owner.has_work.notify_one();
         }
@@ -362,7 +362,7 @@ impl Engines {
         replica.has_stale_copies.fetch_or(how == Removal::Delete && copies.listed().len() > 1, Ordering::Relaxed);
         self.observer.iter().for_each(|observer| observer.removed(id));
         let mut result = Ok(());
-        let own = self.locations_in(name, id);
+        let own = self.disks.locations_in(name, id);
         let others = copies.listed().into_iter().filter(|location| !own.contains(location));
         for location in Vec::from_iter(others.chain(own.iter().cloned())) {
             match self.engine(&location) {
@@ -396,7 +396,8 @@ impl Engines {
         lock(&replica.identity).take();
         replica.has_stale_copies.store(false, Ordering::Relaxed);
         Copies::of(self, id).forget_locations(how == Removal::Delete);
-        self.forget_created(id);
+        self.created.forget(id);
+        self.lost_ends.forget(id);
         lock(&self.owner.unnamed).remove(&id);
         lock(&self.absent.doubtful).remove(&id);
         lock(&self.absent.given_up).remove(&id);

@@ -7,16 +7,16 @@
 //! The state file is a list with `LOG` for each log, and after its truncation also `LOG@END`, which release 0.3.0
 //! ignores.
 
-use super::Engines;
 use super::created::replicas_of;
-use super::state_files::LOST_ENDS;
+use super::state_files::{LOST_ENDS, StateFiles};
 use chronik_core::ids::{LogId, NodeId, Offset};
 use chronik_core::metadata::Image;
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_runtime::lock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+use tokio::sync::Notify;
 
 /// How far the end of a log was given up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,19 +28,25 @@ pub(crate) enum LostEnd {
     Truncated(Offset),
 }
 
-#[derive(Default)]
-pub(super) struct LostEnds {
+pub(crate) struct LostEnds {
+    state_files: Arc<StateFiles>,
+    /// Wakes the task that calls [`Self::write`].
+    has_work: Arc<Notify>,
     logs: Mutex<BTreeMap<String, LostEnd>>,
     /// The content of the state file; `None` after a failed write. Held during a write.
     stored: tokio::sync::Mutex<Option<BTreeSet<String>>>,
 }
 
-impl Engines {
-    pub(super) async fn read_lost_ends(&self) -> io::Result<()> {
-        let stored: BTreeSet<String> = self.read_state_file(LOST_ENDS).await?;
+impl LostEnds {
+    pub(super) fn new(state_files: Arc<StateFiles>, has_work: Arc<Notify>) -> Self {
+        Self { state_files, has_work, logs: Mutex::default(), stored: Default::default() }
+    }
+
+    pub(super) async fn read(&self) -> io::Result<()> {
+        let stored: BTreeSet<String> = self.state_files.read(LOST_ENDS).await?;
         // `LOG` sorts before `LOG@END`.
         for text in &stored {
-            let mut logs = lock(&self.lost_ends.logs);
+            let mut logs = lock(&self.logs);
             let Some((log, end)) = text.split_once('@') else {
                 logs.insert(text.clone(), LostEnd::Ordered);
                 continue;
@@ -49,50 +55,38 @@ impl Engines {
                 *state = LostEnd::Truncated(Offset(end));
             }
         }
-        *self.lost_ends.stored.lock().await = Some(stored);
+        *self.stored.lock().await = Some(stored);
         Ok(())
     }
 
-    /// Call it before the logs are opened.
-    pub(super) fn expect_lost_ends(&self, node: NodeId, image: &Image) {
-        if !self.is_state_file_damaged(LOST_ENDS) {
-            return;
-        }
-        for (id, topic, state) in replicas_of(node, image) {
-            if state.is_only_copy(node) && topic.config.storage == BUILT_IN && self.paired_log(id).is_none() {
-                lock(&self.lost_ends.logs).entry(id.to_string()).or_insert(LostEnd::Unknown);
-            }
-        }
-    }
-
     /// Forgets the logs that are no longer those of replicas. The image must be up to date.
-    pub(super) fn forget_former_lost_ends(&self, node: NodeId, image: &Image) {
-        let mut logs = lock(&self.lost_ends.logs);
+    pub(super) fn forget_former(&self, node: NodeId, image: &Image) {
+        let mut logs = lock(&self.logs);
         if !logs.is_empty() {
             let own: BTreeSet<_> = replicas_of(node, image).map(|(id, ..)| id.to_string()).collect();
             logs.retain(|log, _| own.contains(log));
         }
     }
 
-    pub(crate) fn lost_end(&self, id: LogId) -> Option<LostEnd> {
-        lock(&self.lost_ends.logs).get(&id.to_string()).copied()
+    pub(crate) fn get(&self, id: LogId) -> Option<LostEnd> {
+        lock(&self.logs).get(&id.to_string()).copied()
     }
 
     /// The state file is written in the background.
-    pub(crate) fn forget_lost_end(&self, id: LogId) {
-        if lock(&self.lost_ends.logs).remove(&id.to_string()).is_some() {
-            self.owner.has_work.notify_one();
+    pub(crate) fn forget(&self, id: LogId) {
+        if lock(&self.logs).remove(&id.to_string()).is_some() {
+            self.has_work.notify_one();
         }
     }
 
     /// Durable on return. After a failure, the log has its former state.
-    pub(crate) async fn record_lost_end(&self, id: LogId, state: Option<LostEnd>) -> io::Result<()> {
+    pub(crate) async fn record(&self, id: LogId, state: Option<LostEnd>) -> io::Result<()> {
         let replace = |state| match state {
-            Some(state) => lock(&self.lost_ends.logs).insert(id.to_string(), state),
-            None => lock(&self.lost_ends.logs).remove(&id.to_string()),
+            Some(state) => lock(&self.logs).insert(id.to_string(), state),
+            None => lock(&self.logs).remove(&id.to_string()),
         };
         let former = replace(state);
-        let written = self.record_lost_ends().await;
+        let written = self.write().await;
         if written.is_err() {
             replace(former);
         }
@@ -100,13 +94,13 @@ impl Engines {
     }
 
     /// Writes the state file if it is outdated.
-    pub(crate) async fn record_lost_ends(&self) -> io::Result<()> {
-        if self.state_files.is_none() {
+    pub(crate) async fn write(&self) -> io::Result<()> {
+        if self.state_files.store().is_none() {
             return Ok(());
         }
-        let mut stored = self.lost_ends.stored.lock().await;
+        let mut stored = self.stored.lock().await;
         let mut content = BTreeSet::new();
-        for (log, state) in &*lock(&self.lost_ends.logs) {
+        for (log, state) in &*lock(&self.logs) {
             match state {
                 // The damaged state file stays, so that the next start doubts this log, too.
                 LostEnd::Unknown => return Ok(()),
@@ -114,11 +108,23 @@ impl Engines {
                 LostEnd::Truncated(end) => content.extend([log.clone(), format!("{log}@{end}")]),
             }
         }
-        if stored.as_ref() != Some(&content) || self.is_state_file_damaged(LOST_ENDS) {
+        if stored.as_ref() != Some(&content) || self.state_files.is_damaged(LOST_ENDS) {
             *stored = None;
-            self.write_state_file(LOST_ENDS, &content).await?;
+            self.state_files.write(LOST_ENDS, &content).await?;
             *stored = Some(content);
         }
         Ok(())
+    }
+
+    /// Call it before the logs are opened.
+    pub(super) fn expect(&self, node: NodeId, image: &Image, is_open: impl Fn(LogId) -> bool) {
+        if !self.state_files.is_damaged(LOST_ENDS) {
+            return;
+        }
+        for (id, topic, state) in replicas_of(node, image) {
+            if state.is_only_copy(node) && topic.config.storage == BUILT_IN && !is_open(id) {
+                lock(&self.logs).entry(id.to_string()).or_insert(LostEnd::Unknown);
+            }
+        }
     }
 }

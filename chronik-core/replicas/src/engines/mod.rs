@@ -1,9 +1,17 @@
-//! All storage engines of this broker, by the name that topics use.
+//! The logs of this broker, in all its storage engines.
 //!
 //! Invariant: a log is created only in the engine that its topic names. If that engine is not available, the
 //! partition is offline, since an empty log in another engine would look like the loss of all records. The metadata of
 //! a single broker is always in a built-in engine, so that the topics are known when a plug-in fails.
 //!
+//! **Parts.** [`Engines`] uses its parts, and none of them knows it: [`EngineRegistry`], [`disks::DiskManager`], [`StateFiles`],
+//! [`owner::LogOwnership`], [`absent::Absent`], [`created::CreatedLogs`] and [`lost_ends::LostEnds`].
+//!
+//! **Locks.** Each part has its own. The lock `exclusive` of a replica comes first, and is held while its logs are opened, deleted
+//! or moved. The asynchronous locks of the parts come next, and are held while a state file is written. No blocking lock is held
+//! during a call to a disk.
+//!
+//! - [`registry`]: the engines by their names.
 //! - [`logs`]: opens and deletes the logs of replicas.
 //! - `copies`: the serving log and the stale copies of one replica. `stale_copies`: deletes, quarantines and promotes
 //!   them.
@@ -15,7 +23,6 @@
 //! - [`checkpoints`]: the checkpoints of replicas, of any size.
 //! - [`created`]: the logs that this node has had. [`state_files`]: small files outside all engines.
 //! - [`lost_ends`]: the only copies whose damaged ends are being given up.
-//! - [`later`]: engines that are added, and processes of engines that end, while the broker runs.
 //! - `removed_files`: the directory for truncated records that may have been acknowledged.
 //! - [`owner`], [`strays`]: whether a log belongs to a replica, and what becomes of the others.
 
@@ -25,13 +32,13 @@ pub mod copies;
 mod created;
 pub mod disks;
 pub mod hung;
-mod later;
 mod logs;
 mod lost_ends;
 mod owner;
 pub mod paired_log;
 pub mod pairing;
 pub mod quarantine;
+mod registry;
 pub mod removed_files;
 mod role;
 pub(crate) mod stale_copies;
@@ -40,39 +47,24 @@ mod strays;
 
 pub use absent::Orders;
 pub use disks::engine_of;
-pub use later::{Changes, Processes};
 pub use logs::Unsynced;
 pub(crate) use lost_ends::LostEnd;
+pub use registry::{Changes, EngineInfo, EngineRegistry, Processes};
 pub use role::is_incomplete;
 
 use async_trait::async_trait;
 use chronik_core::copies::LogLocation;
 use chronik_core::ids::{LogId, TopicId};
-use chronik_core::metadata::engines::{Added, EngineTraits, StorageEngines};
 use chronik_core::metadata::log_identity::Stray;
 use chronik_core::metadata::second_engine::Shadow;
 use chronik_core::partition::parts::is_checkpoint_log;
-use chronik_core::wal::{EngineError, Survives, Usage, WalEngine};
+use chronik_core::wal::{EngineError, Usage, WalEngine};
 use chronik_runtime::lock;
 use chronik_runtime::observer::LogObserver;
+use state_files::StateFiles;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicI16;
 use std::sync::{Arc, Mutex, OnceLock};
-
-/// The storage engine of a topic, or the default one.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct EngineInfo {
-    /// The engine's name. For a plug-in, also its own name and version.
-    pub engine: String,
-    pub survives: Survives,
-}
-
-impl EngineInfo {
-    /// The value of `chronik.storage.survives`.
-    pub fn survives(&self) -> &'static str {
-        self.survives.word()
-    }
-}
 
 /// Why a log cannot be opened.
 #[derive(Debug, thiserror::Error)]
@@ -124,50 +116,25 @@ fn incomplete(copy: Option<&str>, absent: &[String]) -> String {
     format!("{cause}, or start the broker with --serve-copy TOPIC to serve {left}")
 }
 
-/// A configured engine.
-struct Configured {
-    /// The engine, or why it cannot be used.
-    engine: Result<Arc<dyn WalEngine>, String>,
-    /// Why an engine that has started is not used.
-    refused: OnceLock<String>,
-    stored: EngineInfo,
-    segments: bool,
-    replaces_segments: bool,
-}
-
-/// The storage engines of a broker.
+/// Opens and deletes the logs of a broker's replicas, in all engines and on all disks.
 pub struct Engines {
-    default: String,
-    /// The engine of new internal topics, if it is not the default one.
-    internal: Option<String>,
-    configured: BTreeMap<String, Configured>,
-    /// Has priority over `configured`.
-    added: Added<Configured>,
-    added_traits: Added<Result<EngineTraits, String>>,
-    pub processes: Arc<Processes>,
-    metadata: Arc<dyn WalEngine>,
-    /// `None` if the node has only its data directory.
-    disks: Option<disks::DiskSet>,
-    /// The fitness of the data directory in that case.
-    only_disk: Mutex<chronik_core::disks::fitness::Fitness>,
+    pub registry: EngineRegistry,
+    pub disks: disks::DiskManager,
+    pub state_files: Arc<StateFiles>,
+    pub owner: owner::LogOwnership,
+    pub absent: absent::Absent,
+    pub(crate) created: created::CreatedLogs,
+    pub(crate) lost_ends: lost_ends::LostEnds,
     replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
     /// The format that the logs of replicas may use.
     format: AtomicI16,
     /// The replicas that may have a checkpoint log.
     checkpoint_logs: Mutex<BTreeSet<LogId>>,
     whole_checkpoint_bytes_max: usize,
-    /// For the time limit of checkpoints. Set by the table of the replicas.
-    pub runtime: std::sync::OnceLock<chronik_runtime::Runtime>,
+    /// Set by the table of the replicas. [`StateFiles`] has the same one.
+    pub runtime: Arc<OnceLock<chronik_runtime::Runtime>>,
     /// The logs that this process has quarantined for [`quarantine::Reason::Replaced`].
     quarantined_with_tails: Mutex<BTreeSet<(LogLocation, chronik_core::wal::quarantine::Name)>>,
-    owner: owner::Owner,
-    absent: absent::Absent,
-    created: created::Created,
-    lost_ends: lost_ends::LostEnds,
-    /// The state files that were found damaged, and whether each was written since.
-    damaged_state_files: Mutex<BTreeMap<&'static str, bool>>,
-    /// `None` without a data directory.
-    pub state_files: Option<Arc<dyn state_files::StateFiles>>,
     pub orders: Orders,
     /// `--replace`. It only lets the node log what is lost.
     pub replaces_directory: bool,
@@ -192,61 +159,26 @@ pub trait ShadowStore: Send + Sync {
     async fn engine(&self, shadow: &Shadow) -> Result<Arc<dyn WalEngine>, String>;
 }
 
-impl Configured {
-    fn new(label: String, engine: Arc<dyn WalEngine>) -> Self {
-        let capabilities = engine.capabilities();
-        let stored = EngineInfo { engine: label, survives: capabilities.survives };
-        let replaces_segments = capabilities.segments && engine.replaces_segments();
-        Self {
-            engine: Ok(engine),
-            refused: OnceLock::new(),
-            stored,
-            segments: capabilities.segments,
-            replaces_segments,
-        }
-    }
-
-    fn unusable(name: &str, why: String) -> Self {
-        let stored = EngineInfo { engine: name.to_owned(), survives: Survives::Nothing };
-        Self { engine: Err(why), refused: OnceLock::new(), stored, segments: false, replaces_segments: false }
-    }
-
-    fn traits(&self) -> Result<EngineTraits, String> {
-        self.engine.as_ref().map_err(String::clone).map(|_| EngineTraits {
-            label: self.stored.engine.clone(),
-            survives: self.stored.survives,
-            segments: self.segments,
-            replaces_segments: self.replaces_segments,
-        })
-    }
-}
-
 impl Engines {
     /// A single engine, for the metadata and for all topics with the storage `name`.
     pub fn only(name: &str, engine: Arc<dyn WalEngine>) -> Self {
-        let configured = BTreeMap::from([(name.to_owned(), Configured::new(name.to_owned(), engine.clone()))]);
+        let runtime = Arc::<OnceLock<_>>::default();
+        let state_files = Arc::new(StateFiles::new(runtime.clone()));
+        let owner = owner::LogOwnership::default();
         Self {
-            default: name.to_owned(),
-            internal: None,
-            configured,
-            added: Added::default(),
-            added_traits: Added::default(),
-            processes: Arc::default(),
-            metadata: engine,
-            disks: None,
-            only_disk: Mutex::default(),
+            registry: EngineRegistry::new(name, engine),
+            disks: disks::DiskManager::new(state_files.clone()),
+            created: created::CreatedLogs::new(state_files.clone()),
+            lost_ends: lost_ends::LostEnds::new(state_files.clone(), owner.has_work.clone()),
+            state_files,
+            owner,
+            runtime,
             replicas: Mutex::default(),
             format: AtomicI16::new(0),
             checkpoint_logs: Mutex::default(),
-            runtime: Default::default(),
             whole_checkpoint_bytes_max: checkpoints::WHOLE_BYTES_MAX,
             quarantined_with_tails: Mutex::default(),
-            owner: owner::Owner::default(),
             absent: absent::Absent::default(),
-            created: Default::default(),
-            lost_ends: Default::default(),
-            damaged_state_files: Mutex::default(),
-            state_files: None,
             orders: Orders::default(),
             replaces_directory: false,
             removed_files: None,
@@ -255,43 +187,27 @@ impl Engines {
         }
     }
 
-    /// Sets the engine of topics that do not name one.
-    pub fn set_default(&mut self, name: &str) {
-        self.default = name.to_owned();
-    }
-
-    /// Sets the engine of new internal topics. Without this call, it is the default one.
-    pub fn set_internal(&mut self, name: &str) {
-        self.internal = Some(name.to_owned());
-    }
-
-    /// Adds an engine. `label` describes it to users.
-    pub fn add(&mut self, name: &str, label: String, engine: Arc<dyn WalEngine>) {
-        self.configured.insert(name.to_owned(), Configured::new(label, engine));
-    }
-
-    /// Adds an engine that cannot be used, with the reason. Its topics are offline.
-    pub fn add_unusable(&mut self, name: &str, why: String) {
-        self.configured.insert(name.to_owned(), Configured::unusable(name, why));
-    }
-
-    fn get(&self, name: &str) -> Option<&Configured> {
-        self.added.get(name).or_else(|| self.configured.get(name))
-    }
-
-    fn all(&self) -> BTreeMap<&str, &Configured> {
-        let mut all: BTreeMap<_, _> = self.configured.iter().map(|(name, it)| (name.as_str(), it)).collect();
-        all.extend(self.added.iter());
-        all
-    }
-
     /// Opens and deletes no logs in an engine that has started, for this reason. Call it before any log is opened.
     pub fn refuse(&self, name: &str, why: String) {
-        self.get(name).into_iter().for_each(|configured| drop(configured.refused.set(why.clone())));
+        self.registry.refuse(name, why);
         lock(&self.replicas)
             .values()
             .for_each(|replica| lock(&replica.kept_by).retain(|location| *location != LogLocation::of_engine(name)));
-        self.set_absent(name);
+        self.absent.add(name);
+    }
+
+    /// Adds an engine with these logs while the broker runs, or describes one anew after its upgrade.
+    pub fn add_later(&self, name: &str, label: String, engine: Arc<dyn WalEngine>, logs: &[LogId]) {
+        let is_new = self.registry.is_missing(name);
+        // If another engine serves a replica already, the next start compares the two logs.
+        for log in logs.iter().filter(|log| self.paired_log(**log).is_none()) {
+            lock(&self.replica(*log).kept_by).insert(LogLocation::of_engine(name));
+        }
+        self.registry.add_later(name, label, engine);
+        if is_new {
+            self.absent.remove(name);
+            lock(&self.registry.processes.changes).has_new_engine = true;
+        }
     }
 
     /// Whether logs were found in this engine.
@@ -311,87 +227,13 @@ impl Engines {
         !lock(&self.replicas).is_empty()
     }
 
-    /// The default engine's description and whether it keeps segments; `None` if it cannot be used.
-    pub fn usable_default(&self) -> Option<(&EngineInfo, bool)> {
-        let default = self.get(&self.default).filter(|configured| configured.engine.is_ok())?;
-        Some((&default.stored, default.segments))
-    }
-
-    /// The storage of topics that do not name an engine.
-    pub fn default_stored(&self) -> EngineInfo {
-        let unknown = || EngineInfo { engine: self.default.clone(), survives: Survives::Nothing };
-        self.get(&self.default).map_or_else(unknown, |configured| configured.stored.clone())
-    }
-
-    /// The storage of a named engine; `None` if it does not exist or cannot be used.
-    pub fn stored(&self, name: &str) -> Option<&EngineInfo> {
-        self.get(name).filter(|configured| configured.engine.is_ok()).map(|configured| &configured.stored)
-    }
-
-    /// The names of all engines, the default one first.
-    pub fn names(&self) -> Vec<&str> {
-        let others = self.all().into_keys().filter(|name| *name != self.default);
-        std::iter::once(self.default.as_str()).chain(others).collect()
-    }
-
-    /// Whether logs in this engine can be compacted.
-    pub fn replaces_segments(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|configured| configured.replaces_segments)
-    }
-
-    /// The properties of the engines that the controller's decisions need.
-    pub fn traits(&self) -> StorageEngines {
-        let configured = self.configured.iter().map(|(name, configured)| (name.clone(), configured.traits())).collect();
-        StorageEngines::new(self.default.clone(), configured)
-            .with_internal(self.internal.clone())
-            .with_added(self.added_traits.clone())
-    }
-
-    /// The engine for the metadata of a single broker.
-    pub fn for_metadata(&self) -> &Arc<dyn WalEngine> {
-        &self.metadata
-    }
-
     pub fn engine(&self, location: &LogLocation) -> Result<Arc<dyn WalEngine>, LogError> {
-        if let Some(engine) = self.engine_of_disk(location) {
-            return engine;
-        }
-        let name = location.engine();
-        match self.get(name).map(|configured| (&configured.engine, configured.refused.get())) {
-            Some((Ok(engine), None)) => Ok(engine.clone()),
-            Some((Err(why), _) | (_, Some(why))) => Err(LogError::Unusable { name: name.to_owned(), why: why.clone() }),
-            None => Err(LogError::NotConfigured { name: name.to_owned(), has: self.names().join(", ") }),
-        }
+        self.disks.engine(location).unwrap_or_else(|| self.registry.engine(location.engine()))
     }
 
-    fn usable(&self) -> impl Iterator<Item = &Arc<dyn WalEngine>> {
-        self.all().into_values().filter_map(|configured| configured.engine.as_ref().ok())
-    }
-
-    /// The total usage of all engines. The device is that of the default engine, or else of the built-in one. Several disks count
-    /// as one device.
+    /// The total usage of all engines. Several disks count as one device.
     pub fn usage(&self) -> Usage {
-        let device = self.default_usage();
-        let all = self.usable().map(|engine| engine.usage()).fold(
-            Usage { logs: 0, bytes: 0, memory_bytes: 0, ..device },
-            |all, one| Usage {
-                logs: all.logs + one.logs,
-                bytes: all.bytes + one.bytes,
-                memory_bytes: all.memory_bytes + one.memory_bytes,
-                ..all
-            },
-        );
-        self.with_disks(all)
-    }
-
-    fn default_usage(&self) -> Usage {
-        self.engine(&LogLocation::of_engine(&self.default)).unwrap_or_else(|_| self.metadata.clone()).usage()
-    }
-
-    /// The size and the free space of the default engine's device. Of several disks, it is that of the data directory.
-    pub(crate) fn default_device(&self) -> Option<(u64, u64)> {
-        let usage = self.default_usage();
-        usage.device_total_bytes.zip(usage.device_free_bytes)
+        self.disks.add_to(self.registry.usage(), self.registry.default_name())
     }
 
     /// The size and the free space of an engine's device, if it reports them.
@@ -399,16 +241,9 @@ impl Engines {
         self.device_of(&LogLocation::named(name))
     }
 
-    /// Closes all engines, even if one fails. The built-in engine is closed last, since it contains the metadata.
+    /// Closes the engines of the further disks, and then the others.
     pub async fn close(&self) -> Result<(), EngineError> {
-        let mut closed = self.close_disks().await;
-        for engine in self.usable().filter(|engine| !Arc::ptr_eq(engine, &self.metadata)).chain([&self.metadata]) {
-            let outcome = engine.close().await;
-            if closed.is_ok() {
-                closed = outcome;
-            }
-        }
-        closed
+        self.close_disks().await.and(self.registry.close().await)
     }
 }
 
@@ -425,7 +260,7 @@ mod tests {
         let options = OpenOptions { mode: OpenMode::CreateIfMissing, segment_bytes: 1 << 20 };
         let plugin = Arc::new(MemoryEngine::new(1 << 20));
         plugin.open(id, options).await.expect("created");
-        engines.add("plugin", "plugin".into(), plugin);
+        engines.registry.add("plugin", "plugin".into(), plugin);
         engines.set_found("plugin", [id]);
         let why = engines
             .open("segment", None, id, options, Unsynced::Later)
@@ -437,16 +272,16 @@ mod tests {
             why.contains("chronik.storage=segment, but its records are kept by the storage engine plugin"),
             "{why}"
         );
-        assert_eq!(engines.for_metadata().list().await.expect("listed"), [], "no log was created");
+        assert_eq!(engines.registry.for_metadata().list().await.expect("listed"), [], "no log was created");
         assert!(engines.open("segment", None, LogId { partition: 1, ..id }, options, Unsynced::Later).await.is_ok());
     }
 
     #[tokio::test]
     async fn an_unusable_engine_is_listed_and_reports_its_reason() {
         let mut engines = Engines::only("segment", Arc::new(MemoryEngine::new(1 << 20)));
-        engines.add_unusable("cold", "its file is not there".to_owned());
-        assert_eq!(engines.names(), ["segment", "cold"]);
-        assert!(engines.stored("cold").is_none() && engines.traits().traits("cold").is_none());
+        engines.registry.add_unusable("cold", "its file is not there".to_owned());
+        assert_eq!(engines.registry.names(), ["segment", "cold"]);
+        assert!(engines.registry.stored("cold").is_none() && engines.registry.traits().traits("cold").is_none());
         let deleted = engines.delete("cold", LogId::default()).await;
         assert!(deleted.is_err_and(|why| why.to_string().contains("its file is not there")));
         assert_eq!(engines.usage().logs, 0);

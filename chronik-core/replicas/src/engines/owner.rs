@@ -19,20 +19,20 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
-/// What the engines know about the owner of their logs.
+/// The metadata that logs are compared with, and the logs that it does not name.
 #[derive(Default)]
-pub(super) struct Owner {
+pub struct LogOwnership {
     /// `None` until the metadata contains the registration of this process. Until then it may lag, and no log is judged.
     metadata: Mutex<Option<(NodeId, Arc<Image>)>>,
     /// Open logs whose identities may be missing or outdated.
-    pub needing_identity: Mutex<BTreeSet<LogId>>,
-    pub unnamed: Mutex<BTreeMap<LogId, Unnamed>>,
+    pub(super) needing_identity: Mutex<BTreeSet<LogId>>,
+    pub(super) unnamed: Mutex<BTreeMap<LogId, Unnamed>>,
     /// The topics of the logs that the search has found and deleted: their identities are older than the metadata.
-    pub left_topics: Mutex<BTreeSet<chronik_core::ids::TopicId>>,
+    pub(super) left_topics: Mutex<BTreeSet<chronik_core::ids::TopicId>>,
     /// The search for unnamed logs has listed all locations, and none of them has gone offline since.
-    pub knows_all_unnamed: AtomicBool,
+    pub(super) knows_all_unnamed: AtomicBool,
     /// Notified when there may be an identity to write or a log to delete.
-    pub has_work: Notify,
+    pub(super) has_work: Arc<Notify>,
 }
 
 pub(super) async fn read_log_identity(log: &dyn Wal) -> Result<Option<LogIdentity>, WalError> {
@@ -48,17 +48,17 @@ fn is_empty(log: &dyn Wal) -> bool {
     log.state().end == Offset::ZERO
 }
 
-impl Engines {
+impl LogOwnership {
     /// Sets the metadata that logs are compared with. It must be committed, and contain the registration of this process.
     pub fn follow(&self, node: NodeId, image: &Arc<Image>) {
-        let before = lock(&self.owner.metadata).replace((node, image.clone()));
+        let before = lock(&self.metadata).replace((node, image.clone()));
         if before.is_none() {
-            self.owner.has_work.notify_one();
+            self.has_work.notify_one();
         }
     }
 
     pub fn metadata(&self) -> Option<(NodeId, Arc<Image>)> {
-        lock(&self.owner.metadata).clone()
+        lock(&self.metadata).clone()
     }
 
     /// Whether the cluster has finalized this level of [`RELEASE`].
@@ -67,14 +67,46 @@ impl Engines {
     }
 
     /// Returns when there may be an identity to write or a log to delete.
-    pub async fn has_work(&self) {
-        self.owner.has_work.notified().await;
+    pub async fn wait_for_work(&self) {
+        self.has_work.notified().await;
     }
 
+    pub(crate) fn may_have_transactions(&self) -> bool {
+        self.metadata().is_none_or(|(_, image)| image.topic(chronik_core::names::TRANSACTION_STATE).is_some())
+    }
+
+    /// The value of `cordoned.log.dirs`.
+    pub(crate) fn cordoned(&self) -> Vec<String> {
+        self.metadata().map(|(node, image)| image.cordoned_dirs(node)).unwrap_or_default()
+    }
+
+    /// The logs for [`Engines::settle`].
+    pub fn unsettled(&self) -> Vec<LogId> {
+        let unnamed = lock(&self.unnamed);
+        unnamed.iter().filter(|(_, state)| !matches!(state, Unnamed::Kept(_))).map(|(id, _)| *id).collect()
+    }
+
+    /// The logs that are kept although the metadata does not name them.
+    pub fn strays(&self) -> Vec<(LogId, Stray)> {
+        let reason = |(id, state): (&LogId, &Unnamed)| match state {
+            Unnamed::Kept(why) => Some((*id, why.clone())),
+            Unnamed::Unchecked(why) => Some((*id, Stray::Unreadable(why.clone()))),
+            Unnamed::Removed => None,
+        };
+        lock(&self.unnamed).iter().filter_map(reason).collect()
+    }
+
+    /// Whether this node has deleted a log of this topic that an earlier process had left.
+    pub(crate) fn has_deleted_left_log(&self, topic: chronik_core::ids::TopicId) -> bool {
+        lock(&self.left_topics).contains(&topic)
+    }
+}
+
+impl Engines {
     pub(super) fn judge(&self, id: LogId, identity: Option<&LogIdentity>, log: &dyn Wal) -> Verdict {
-        let Some((node, image)) = self.metadata() else { return Verdict::Own };
+        let Some((node, image)) = self.owner.metadata() else { return Verdict::Own };
         let verdict = image.judge_log(node, id, identity, is_empty(log));
-        let may_be_newer = || !is_empty(log) && self.disk_state().is_some_and(|state| state.doubts_metadata);
+        let may_be_newer = || !is_empty(log) && self.disks.state().is_some_and(|state| state.doubts_metadata);
         if verdict == Verdict::Removed && may_be_newer() { Verdict::Stray(Stray::Newer) } else { verdict }
     }
 
@@ -89,7 +121,8 @@ impl Engines {
     /// Refuses logs that do not belong to the replica.
     pub(super) fn check_own(&self, id: LogId, found: &[Found]) -> Result<(), LogError> {
         // The metadata may have removed the replica since it was assigned. Its deletion follows.
-        let Some((node, image)) = self.metadata().filter(|(node, image)| image.replica_of(*node, id).is_some()) else {
+        let Some((node, image)) = self.owner.metadata().filter(|(node, image)| image.replica_of(*node, id).is_some())
+        else {
             return Ok(());
         };
         let unnamed = lock(&self.owner.unnamed).get(&id).cloned();
@@ -116,7 +149,8 @@ impl Engines {
 
     /// Records the identity of the log that serves a replica, and writes the identity of a new replica's log.
     pub(super) async fn adopt(&self, id: LogId, replica: &Replica, serving: &Found) -> Result<(), LogError> {
-        let new = self.metadata().filter(|(node, image)| serving.owner.is_none() && image.is_new_replica(*node, id));
+        let new =
+            self.owner.metadata().filter(|(node, image)| serving.owner.is_none() && image.is_new_replica(*node, id));
         let identity = new.and_then(|(node, image)| image.log_identity(node, id));
         if let Some(identity) = &identity {
             put_log_identity(&*serving.named.log, identity).await.map_err(|why| log_error(id, why))?;
@@ -127,7 +161,7 @@ impl Engines {
 
     /// The open log of a replica with the identity that it lacks.
     fn missing_identity(&self, id: LogId) -> Option<(Arc<dyn Wal>, LogIdentity)> {
-        let ((node, image), log) = (self.metadata()?, self.paired_log(id).filter(|log| !log.is_retired())?);
+        let ((node, image), log) = (self.owner.metadata()?, self.paired_log(id).filter(|log| !log.is_retired())?);
         let (wanted, has) = (image.log_identity(node, id)?, lock(&self.replica(id).identity).clone());
         let is_own = image.judge_log(node, id, has.as_ref(), is_empty(&*log)) == Verdict::Own;
         (is_own && has.is_none_or(|has| !has.is_as_good_as(&wanted))).then_some((log, wanted))
@@ -135,7 +169,7 @@ impl Engines {
 
     /// The open logs that lack their identities: all with records, and then at most `empty_max` others.
     pub(crate) fn needing_identity(&self, empty_max: usize) -> Vec<LogId> {
-        if self.metadata().is_none() {
+        if self.owner.metadata().is_none() {
             return Vec::new();
         }
         let (mut logs, mut empty) = (Vec::new(), Vec::new());

@@ -30,7 +30,9 @@ pub struct Folder {
 /// The quarantined logs on the online disks, and the locations that cannot be listed.
 pub(crate) async fn folders(engines: &Engines) -> (Vec<Folder>, Vec<(LogLocation, String)>) {
     let (mut found, mut unexamined) = (Vec::new(), Vec::new());
-    for location in engines.names().into_iter().map(LogLocation::of_engine).chain(engines.further_locations().0) {
+    for location in
+        engines.registry.names().into_iter().map(LogLocation::of_engine).chain(engines.disks.further_locations().0)
+    {
         let Ok(engine) = engines.engine(&location) else { continue };
         let Some(store) = engine.quarantine() else { continue };
         let folder = |name| Folder { location: location.clone(), name, engine: engine.clone() };
@@ -51,7 +53,7 @@ impl Folder {
         let summary = self.store()?.summary(self.name).await?;
         let owner = summary.values.get(log_identity::META_KEY).and_then(|bytes| LogIdentity::from_bytes(bytes));
         let (mut is_own, mut is_topic_known) = (true, false);
-        if let Some((owner, (node, image))) = owner.zip(engines.metadata()) {
+        if let Some((owner, (node, image))) = owner.zip(engines.owner.metadata()) {
             is_own =
                 owner.node == node && !owner.was_newer && image.standing(&owner.metadata_position) == Standing::Known;
             // A single broker may continue with older metadata, and quarantined logs are not marked as newer than that.
@@ -157,7 +159,7 @@ impl Copies<'_> {
 
     /// Truncates a damaged end of the log in the built-in engine, and quarantines its last segment.
     pub async fn cut_end(self, offset: Offset) -> Result<bool, EngineError> {
-        for location in self.engines.locations_in(chronik_core::metadata::engines::BUILT_IN, self.id) {
+        for location in self.engines.disks.locations_in(chronik_core::metadata::engines::BUILT_IN, self.id) {
             let Ok(engine) = self.engines.engine(&location) else { continue };
             if let Some(store) = engine.quarantine()
                 && store.cut_end(self.id, offset).await?
@@ -175,7 +177,7 @@ impl Copies<'_> {
 
     /// Whether the log may have the last copy of records whose objects are lost. New replicas copy only the leader's local log.
     fn may_have_missed_trims(self, replica: &Replica) -> bool {
-        let Some((_, image)) = self.engines.metadata() else { return false };
+        let Some((_, image)) = self.engines.owner.metadata() else { return false };
         let has_uploads = image.pointer(self.id).is_some_and(|pointer| pointer.has_records());
         has_uploads && image.topic_by_id(self.id.topic).is_some() && !replica.has_followed_trims.load(Ordering::Relaxed)
     }
@@ -190,7 +192,7 @@ impl Copies<'_> {
         has_served: bool,
     ) -> Result<(), LogError> {
         let (engines, id) = (self.engines, self.id);
-        let image = engines.metadata().map(|(_, image)| image);
+        let image = engines.owner.metadata().map(|(_, image)| image);
         let has_topic = image.as_ref().is_some_and(|image| image.existing_or_soft_deleted(id.topic).is_some());
         // The other replicas may be lost, as when a move is cancelled after the loss of its source.
         let state = image.as_ref().and_then(|image| image.partition(id.topic, id.partition));

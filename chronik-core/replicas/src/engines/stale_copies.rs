@@ -135,7 +135,7 @@ impl Copies<'_> {
             log.retire(WalError::Failed(Cause::new("the replica continues on another disk")));
         }
         engines.observer.iter().for_each(|observer| observer.removed(id));
-        let Some(mut state) = engines.disk_state() else { return };
+        let Some(mut state) = engines.disks.state() else { return };
         let before = state.locations.disks(id).to_vec();
         let online = Vec::from_iter(before.iter().copied().filter(|number| state.is_online(*number)));
         state.former.extend(online.into_iter().map(|number| (id, number)));
@@ -169,7 +169,7 @@ impl Copies<'_> {
         kept_by.retain(|location| location.disk().is_none());
         kept_by.extend(disks.into_iter().map(LogLocation::Disk));
         drop(kept_by);
-        lock(&engines.created.expected).remove(&id);
+        engines.created.stop_expecting(id);
         if why == Relocation::Refill {
             lock(&engines.absent.given_up).remove(&id);
             lock(&engines.absent.replaced).remove(&id);

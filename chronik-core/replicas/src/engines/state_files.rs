@@ -4,14 +4,15 @@
 //! 0.3.0 ignores the checksum and writes none. A damaged state file is named in the status. Its reader assumes the most
 //! cautious content, and writes that.
 
-use super::Engines;
 use chronik_core::crc32c::crc32c;
 use chronik_core::problems::findings::DamagedFile;
 use chronik_core::problems::{Refused, Remedy};
-use chronik_runtime::lock;
+use chronik_runtime::{Runtime, lock};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// The logs that the node has had.
 pub const CREATED_LOGS: &str = "created-logs.json";
@@ -53,7 +54,7 @@ const FORMAT: u32 = 1;
 const BEFORE_CHECKSUM: &str = r#","crc32c":"#;
 
 /// The storage for the state files. The calls may block.
-pub trait StateFiles: Send + Sync {
+pub trait StateFileStore: Send + Sync {
     fn read(&self, name: &str) -> io::Result<Vec<u8>>;
     /// Atomic, and durable on return.
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()>;
@@ -110,21 +111,21 @@ pub(super) fn content<T: DeserializeOwned>(name: &str, read: io::Result<Vec<u8>>
 }
 
 /// Reads a state file before the node has started.
-pub fn read<T: DeserializeOwned>(state_files: &dyn StateFiles, name: &str) -> io::Result<Content<T>> {
+pub fn read<T: DeserializeOwned>(state_files: &dyn StateFileStore, name: &str) -> io::Result<Content<T>> {
     content(name, state_files.read(name))
 }
 
 /// Writes a state file before the node has started.
-pub fn write(state_files: &dyn StateFiles, name: &str, content: impl Serialize) -> io::Result<()> {
+pub fn write(state_files: &dyn StateFileStore, name: &str, content: impl Serialize) -> io::Result<()> {
     state_files.write(name, &encode(content)?)
 }
 
 /// Fails if a later release has written one of the files. Call it before any is changed.
-pub fn check_formats(state_files: &dyn StateFiles) -> io::Result<()> {
+pub fn check_formats(state_files: &dyn StateFileStore) -> io::Result<()> {
     STATE_FILES.iter().try_for_each(|name| check_format(state_files, name))
 }
 
-pub(super) fn check_format(state_files: &dyn StateFiles, name: &str) -> io::Result<()> {
+pub(super) fn check_format(state_files: &dyn StateFileStore, name: &str) -> io::Result<()> {
     let bytes = state_files.read(name).unwrap_or_default();
     if let Some(StateFile::<Option<IgnoredAny>> { format, .. }) = decode(&bytes)
         && format > FORMAT
@@ -137,57 +138,79 @@ pub(super) fn check_format(state_files: &dyn StateFiles, name: &str) -> io::Resu
 }
 
 /// Whether the list of the logs that a stopped node has had is intact, and names one.
-pub fn has_created(state_files: &dyn StateFiles) -> bool {
+pub fn has_created(state_files: &dyn StateFileStore) -> bool {
     let created = read::<serde_json::Map<String, serde_json::Value>>(state_files, CREATED_LOGS);
     matches!(created, Ok(Content::Intact(topics)) if !topics.is_empty())
 }
 
 /// Empties the list of the logs that a stopped node has had.
-pub fn forget_created(state_files: &dyn StateFiles) -> io::Result<()> {
+pub fn forget_created(state_files: &dyn StateFileStore) -> io::Result<()> {
     check_formats(state_files)?;
     write(state_files, CREATED_LOGS, serde_json::Map::new())
 }
 
-impl Engines {
-    /// Returns the default for a state file that is missing or damaged. [`Self::is_state_file_damaged`] tells the two apart.
-    pub async fn read_state_file<T: DeserializeOwned + Default>(&self, name: &'static str) -> io::Result<T> {
-        let Some((state_files, runtime)) = self.state_files.clone().zip(self.runtime.get()) else {
+/// The state files of a running node, and which of them were damaged.
+pub struct StateFiles {
+    /// Not set without a data directory.
+    store: OnceLock<Arc<dyn StateFileStore>>,
+    runtime: Arc<OnceLock<Runtime>>,
+    /// The files that were found damaged, and whether each was written since.
+    damaged: Mutex<BTreeMap<&'static str, bool>>,
+}
+
+impl StateFiles {
+    pub(super) fn new(runtime: Arc<OnceLock<Runtime>>) -> Self {
+        Self { store: OnceLock::new(), runtime, damaged: Mutex::default() }
+    }
+
+    /// Call it at most once, before the node starts. Without it, nothing is stored.
+    pub fn keep_in(&self, store: Arc<dyn StateFileStore>) {
+        self.store.get_or_init(|| store);
+    }
+
+    pub(super) fn store(&self) -> Option<&Arc<dyn StateFileStore>> {
+        self.store.get()
+    }
+
+    /// Returns the default for a state file that is missing or damaged. [`Self::is_damaged`] tells the two apart.
+    pub async fn read<T: DeserializeOwned + Default>(&self, name: &'static str) -> io::Result<T> {
+        let Some((store, runtime)) = self.store.get().cloned().zip(self.runtime.get()) else {
             return Ok(T::default());
         };
-        let read = runtime.blocking(move || state_files.read(name)).await;
+        let read = runtime.blocking(move || store.read(name)).await;
         match content(name, read)? {
             Content::Intact(content) => return Ok(content),
-            Content::Damaged => self.report_damaged_state_file(name),
+            Content::Damaged => self.report_damaged(name),
             Content::Missing => {}
         }
         Ok(T::default())
     }
 
-    pub async fn write_state_file(&self, name: &'static str, content: impl Serialize) -> io::Result<()> {
-        let Some((state_files, runtime)) = self.state_files.clone().zip(self.runtime.get()) else { return Ok(()) };
+    pub async fn write(&self, name: &'static str, content: impl Serialize) -> io::Result<()> {
+        let Some((store, runtime)) = self.store.get().cloned().zip(self.runtime.get()) else { return Ok(()) };
         let bytes = encode(content)?;
-        runtime.blocking(move || state_files.write(name, &bytes)).await?;
-        lock(&self.damaged_state_files).entry(name).and_modify(|is_replaced| *is_replaced = true);
+        runtime.blocking(move || store.write(name, &bytes)).await?;
+        lock(&self.damaged).entry(name).and_modify(|is_replaced| *is_replaced = true);
         Ok(())
     }
 
-    pub(super) fn report_damaged_state_file(&self, name: &'static str) {
+    pub(super) fn report_damaged(&self, name: &'static str) {
         tracing::error!("the file {name} in the data directory is damaged or missing: it is written anew");
-        lock(&self.damaged_state_files).insert(name, false);
+        lock(&self.damaged).insert(name, false);
     }
 
     /// Whether the state file was found damaged, and has not been written since.
-    pub fn is_state_file_damaged(&self, name: &str) -> bool {
-        lock(&self.damaged_state_files).get(name) == Some(&false)
+    pub fn is_damaged(&self, name: &str) -> bool {
+        lock(&self.damaged).get(name) == Some(&false)
     }
 
-    pub fn damaged_state_files(&self) -> Vec<DamagedFile> {
-        lock(&self.damaged_state_files).iter().map(|(&name, &is_replaced)| DamagedFile { name, is_replaced }).collect()
+    pub fn damaged(&self) -> Vec<DamagedFile> {
+        lock(&self.damaged).iter().map(|(&name, &is_replaced)| DamagedFile { name, is_replaced }).collect()
     }
 
     /// Ends the reports of damaged state files that were written again.
-    pub fn forget_replaced_state_files(&self) {
-        lock(&self.damaged_state_files).retain(|_, is_replaced| !*is_replaced);
+    pub fn forget_replaced(&self) {
+        lock(&self.damaged).retain(|_, is_replaced| !*is_replaced);
     }
 }
 

@@ -34,13 +34,13 @@ pub(super) enum Unnamed {
 impl Engines {
     /// Records the logs of all engines that the metadata does not name. Call it once, before logs are created.
     pub async fn find_unnamed(&self) {
-        let Some((node, image)) = self.metadata() else { return };
-        self.forget_former_lost_ends(node, &image);
+        let Some((node, image)) = self.owner.metadata() else { return };
+        self.lost_ends.forget_former(node, &image);
         let mut to_delete: Vec<&String> = self.orders.delete_logs.iter().collect();
         self.forget_unnamed_locations(|id| image.replica_of(node, id).is_some());
-        let (further, are_all_online) = self.further_locations();
+        let (further, are_all_online) = self.disks.further_locations();
         let mut knows_all = lock(&self.absent.engines).is_empty() && are_all_online;
-        for location in self.names().into_iter().map(LogLocation::of_engine).chain(further) {
+        for location in self.registry.names().into_iter().map(LogLocation::of_engine).chain(further) {
             let Ok(engine) = self.engine(&location) else { continue };
             let logs = engine.list().await.unwrap_or_else(|why| {
                 tracing::warn!(engine = %location, "former logs stay, because they cannot be listed: {}", with_causes(&why));
@@ -90,10 +90,10 @@ impl Engines {
     pub(crate) async fn record_unnamed_former(&self, id: LogId, disk: Number) {
         let replica = self.replica(id);
         let _guard = replica.exclusive.lock().await;
-        let is_unnamed = self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none());
+        let is_unnamed = self.owner.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_none());
         // Another log of the replica is judged or deleted first.
         let is_alone = Copies::of(self, id).listed().iter().all(|location| location.disk() == Some(disk));
-        if is_unnamed && is_alone && self.disk_state().is_some_and(|state| state.former.contains(&(id, disk))) {
+        if is_unnamed && is_alone && self.disks.state().is_some_and(|state| state.former.contains(&(id, disk))) {
             self.record_unnamed(id, &LogLocation::Disk(disk));
             self.owner.has_work.notify_one();
         }
@@ -115,31 +115,16 @@ impl Engines {
     /// such.
     pub fn trust_metadata(&self) {
         if self.owner.knows_all_unnamed.load(Ordering::SeqCst) {
-            self.disk_state().into_iter().for_each(|mut state| state.trust_metadata());
+            self.disks.state().into_iter().for_each(|mut state| state.trust_metadata());
         }
-    }
-
-    /// The logs for [`Self::settle`].
-    pub fn unsettled(&self) -> Vec<LogId> {
-        let unnamed = lock(&self.owner.unnamed);
-        unnamed.iter().filter(|(_, state)| !matches!(state, Unnamed::Kept(_))).map(|(id, _)| *id).collect()
-    }
-
-    /// The logs that are kept although the metadata does not name them.
-    pub fn strays(&self) -> Vec<(LogId, Stray)> {
-        let reason = |(id, state): (&LogId, &Unnamed)| match state {
-            Unnamed::Kept(why) => Some((*id, why.clone())),
-            Unnamed::Unchecked(why) => Some((*id, Stray::Unreadable(why.clone()))),
-            Unnamed::Removed => None,
-        };
-        lock(&self.owner.unnamed).iter().filter_map(reason).collect()
     }
 
     /// Whether a deletion in the metadata is about another log with this id. Such a log is recorded as unnamed.
     pub(super) fn outlives_deletion(&self, id: LogId) -> bool {
         let identity = lock(&self.replica(id).identity).clone();
-        let standing =
-            identity.zip(self.metadata()).map(|(identity, (_, image))| image.standing(&identity.metadata_position));
+        let standing = identity
+            .zip(self.owner.metadata())
+            .map(|(identity, (_, image))| image.standing(&identity.metadata_position));
         let mut unnamed = lock(&self.owner.unnamed);
         if matches!(standing, Some(Standing::Foreign | Standing::Rival)) {
             unnamed.entry(id).or_insert_with(|| Unnamed::Unchecked(NOT_YET.into()));
@@ -148,17 +133,12 @@ impl Engines {
         !matches!(unnamed.get(&id), None | Some(Unnamed::Removed | Unnamed::Kept(Stray::NoIdentity)))
     }
 
-    /// Whether this node has deleted a log of this topic that an earlier process had left.
-    pub(crate) fn has_deleted_left_log(&self, topic: chronik_core::ids::TopicId) -> bool {
-        lock(&self.owner.left_topics).contains(&topic)
-    }
-
     /// Deletes an unnamed log, or decides to keep it. After an error it is still unsettled.
     pub async fn settle(&self, id: LogId) -> Result<(), LogError> {
         let replica = self.replica(id);
         let _guard = replica.exclusive.lock().await;
         // If the metadata names it now, the new replica removes it.
-        let is_named = self.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_some());
+        let is_named = self.owner.metadata().is_some_and(|(node, image)| image.replica_of(node, id).is_some());
         let is_removed = match lock(&self.owner.unnamed).get(&id).filter(|_| !is_named) {
             None | Some(Unnamed::Kept(_)) => return Ok(()),
             Some(state) => matches!(state, Unnamed::Removed),
@@ -191,7 +171,8 @@ impl Engines {
         }
         if kept.is_none() {
             self.delete_checkpoint_log(id).await?;
-            self.forget_created(id);
+            self.created.forget(id);
+            self.lost_ends.forget(id);
             Copies::of(self, id).forget_locations(true);
             let mut replicas = lock(&self.replicas);
             // A third reference belongs to a task that waits for the replica's permit.

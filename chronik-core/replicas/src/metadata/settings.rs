@@ -33,7 +33,7 @@ pub fn cluster_defaults(config: &Config, engines: &Engines) -> ClusterDefaults {
     defaults.allows_deletion = topics.allow_delete;
     let (partitions, per_node) = config.limits.partitions_and_per_node();
     (defaults.partitions_max, defaults.partitions_per_broker) = (partitions as usize, per_node as usize);
-    defaults.storage = engines.traits();
+    defaults.storage = engines.registry.traits();
     defaults.has_remote_store = config.remote.url.is_some();
     defaults.has_registry = config.registry.listen.is_some();
     defaults.groups = group_defaults(&config.groups);
@@ -146,9 +146,9 @@ pub fn broker_settings(
     let authorizer = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     set("authorizer.class.name", if config.authorization.enabled { &authorizer } else { &"" });
     set("auto.leader.rebalance.enable", &true);
-    let stored = engines.default_stored();
+    let stored = engines.registry.default_stored();
     set("chronik.storage.engine", &stored.engine);
-    set("chronik.storage.engines", &engines.names().join(","));
+    set("chronik.storage.engines", &engines.registry.names().join(","));
     set("chronik.storage.survives", &stored.survives());
     set("controlled.shutdown.enable", &true);
     set("listeners", &listeners.join(","));

@@ -34,14 +34,14 @@ impl Aborted {
     pub async fn change(&self, engines: &Engines, change: impl FnOnce(&mut Vec<AbortedTransaction>)) {
         let mut stored = self.stored.lock().await;
         if stored.is_none() {
-            let read: Vec<_> = engines.read_state_file(ABORTED_TRANSACTIONS).await.unwrap_or_default();
+            let read: Vec<_> = engines.state_files.read(ABORTED_TRANSACTIONS).await.unwrap_or_default();
             lock(&self.all).clone_from(&read);
             *stored = Some(read);
         }
         change(&mut lock(&self.all));
         let all = self.all();
-        let is_due = Some(&all) != stored.as_ref() || engines.is_state_file_damaged(ABORTED_TRANSACTIONS);
-        if is_due && engines.write_state_file(ABORTED_TRANSACTIONS, &all).await.is_ok() {
+        let is_due = Some(&all) != stored.as_ref() || engines.state_files.is_damaged(ABORTED_TRANSACTIONS);
+        if is_due && engines.state_files.write(ABORTED_TRANSACTIONS, &all).await.is_ok() {
             *stored = Some(all);
         }
     }

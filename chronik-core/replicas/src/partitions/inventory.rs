@@ -60,7 +60,7 @@ impl PartitionTable {
         let until = self.runtime().monotonic() + EXAMINE_WITHIN;
         let (quarantined, unused) = join(
             self.runtime().timeout(EXAMINE_WITHIN / 2, folders(self.engines())),
-            self.runtime().timeout(EXAMINE_WITHIN / 2, self.engines().unused_logs()),
+            self.runtime().timeout(EXAMINE_WITHIN / 2, self.engines().disks.unused_logs()),
         )
         .await;
         let unused = &unused.unwrap_or_default();
@@ -103,7 +103,7 @@ impl PartitionTable {
             let last_epoch = (state.start < state.end).then_some(state.last_epoch.0);
             Some(Extent { start: state.start.0, end: state.end.0, last_epoch, high_watermark })
         };
-        let Some(state) = self.engines().disk_state() else { return holding };
+        let Some(state) = self.engines().disks.state() else { return holding };
         holding.is_doubted = state.locations.is_doubted(id);
         let own = state.locations.disks(id);
         holding.is_given_up = state.is_given_up(id) && own.iter().any(|number| !state.is_online(*number));
@@ -128,7 +128,7 @@ impl PartitionTable {
 
     pub(super) fn name_of(&self, location: &LogLocation) -> String {
         let Some(number) = location.disk() else { return format!("engine {location}") };
-        let path = self.engines().disk_state().and_then(|state| state.path(number).map(str::to_owned));
+        let path = self.engines().disks.state().and_then(|state| state.path(number).map(str::to_owned));
         path.unwrap_or_else(|| "data directory".into())
     }
 

@@ -42,7 +42,7 @@ impl PartitionTable {
                 name: format!("{}-{}", topic.name, id.partition),
                 continues: Continues::Copy { node: node.0, location, kind: Kind::Serving },
                 lost: std::iter::once(range.start.0..range.end.0).collect(),
-                reuses_offsets: !self.fills_lost_offsets(id, &range),
+                reuses_offsets: !self.assignments.fills_lost_offsets(id, &range),
                 deleted_can_return: topic.config.cleanup_policy.compact,
                 ..PartitionLoss::default()
             })

@@ -166,12 +166,12 @@ impl Known {
 /// The logs of the engines in memory of which more than half is used.
 fn logs_in_half_full_memory(table: &PartitionTable) -> BTreeSet<LogId> {
     let engines = table.engines();
-    let mut names = engines.names();
+    let mut names = engines.registry.names();
     names.retain(|name| {
-        engines.stored(name).is_some_and(|stored| stored.survives == Survives::Nothing)
+        engines.registry.stored(name).is_some_and(|stored| stored.survives == Survives::Nothing)
             && engines.device(name).is_some_and(|(total, free)| free < total / 2)
     });
-    let assigned = if names.is_empty() { Vec::new() } else { table.assigned(|_| true) };
+    let assigned = if names.is_empty() { Vec::new() } else { table.assignments.filter(|_| true) };
     assigned.into_iter().filter(|replica| names.contains(&replica.storage.as_str())).map(|replica| replica.id).collect()
 }
 
@@ -258,7 +258,7 @@ async fn trim_uploaded(
     let local = rules.tiering.map(|tiering| tiering.local).unwrap_or_default();
     let expired = expired_below(partition, status, &local, known, now).await?;
     let wanted = expired.clamp(pointer.start, pointer.floor()).min(status.high_watermark);
-    let trims = partition.trims();
+    let trims = partition.tier.trims();
     let term = Term { epoch: status.epoch, generation: trims.generation.load(Ordering::Relaxed) };
     // A visit never waits for the store.
     let redundancy = trims.redundancy.try_lock();

@@ -10,6 +10,9 @@
 //! **Lock order.** No two locks are held at the same time, except the driver's and then one of these: the watchers',
 //! those of the channel, those of the node's [`Totals`], or that of the [`AckSampler`]. The lock of [`append_queue`] is taken before the driver's.
 //!
+//! **Parts.** [`ReplicaHealth`], [`Listed`], [`TierState`] and [`Checkpointer`] never take the driver's lock. All that needs it is a
+//! method of [`Partition`].
+//!
 //! - [`appending`]: batches and markers for the log of a leader.
 //! - [`effects`]: the effects of the driver.
 //! - [`compacting`]: what compaction needs.
@@ -25,9 +28,11 @@
 
 pub mod append_queue;
 mod appending;
+mod checkpointer;
 mod compacting;
 mod completions;
 mod effects;
+mod health;
 mod listing;
 mod mirrored;
 mod missed_trims;
@@ -38,8 +43,11 @@ mod truncation;
 mod undo;
 
 pub use self::appending::AppendOptions;
+pub use self::checkpointer::Checkpointer;
 pub use self::completions::complete_together;
-pub use self::tier::{Source, Unreadable, Uploaded};
+pub use self::health::ReplicaHealth;
+pub use self::listing::Listed;
+pub use self::tier::{Source, TierState, Unreadable, Uploaded};
 
 use self::append_queue::AppendQueue;
 use self::completions::{Completions, DurableInbox, ReadInbox, WrittenInbox};
@@ -51,7 +59,6 @@ use super::watch::Watchers;
 use chronik_core::compaction::skipping::EMPTY_BATCH_BYTES;
 use chronik_core::driver::{Environment, Inboxes, Part, PartitionDriver, ReplicaStatus, RoleChange};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, Offset};
-use chronik_core::metadata::remote::Pointer;
 use chronik_core::metadata::undo::UndoState;
 use chronik_core::partition::epochs::Epochs;
 use chronik_core::partition::flush::Flush;
@@ -71,7 +78,7 @@ use chronik_runtime::metrics::{Count, TopicMetrics};
 use chronik_runtime::observer::{Observer, ReplicaObserver};
 use chronik_runtime::{Runtime, lock};
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Instant;
 use tokio::sync::{Notify, oneshot};
@@ -115,17 +122,12 @@ pub struct Partition {
     driver: Mutex<PartitionDriver<Waiter>>,
     completions: Arc<Completions>,
     pub watchers: Watchers,
-    /// The log has failed, or the replica was still offline after its log was reopened. Readable without the driver's
-    /// lock.
-    may_be_offline: AtomicBool,
+    pub health: ReplicaHealth,
+    pub listed: Listed,
+    pub tier: TierState,
+    pub checkpointer: Checkpointer,
     /// The follower has gone offline at some time. Readable without the driver's lock.
     could_not_follow: AtomicBool,
-    /// A read has found corrupt data.
-    damaged: AtomicBool,
-    /// The log has missed tombstones that its leader has removed.
-    stale: AtomicBool,
-    /// See [`Self::record_missing_segments`].
-    missing_below: AtomicI64,
     /// This broker is dropping the replica. Fetch requests must check the metadata for the reason.
     closed: AtomicBool,
     context: PartitionContext,
@@ -133,28 +135,13 @@ pub struct Partition {
     append_queue: AppendQueue,
     /// The timer of the driver's next deadline.
     timer: Timer,
-    /// Held while a checkpoint is saved and while the log is truncated: a checkpoint from before a truncation must not
-    /// be saved after it.
-    saving: tokio::sync::Mutex<()>,
     /// The file that is being received. Held while the steps of a transfer are carried out.
     incoming: tokio::sync::Mutex<receiving::Incoming>,
-    /// Bytes appended since the last checkpoint.
-    uncheckpointed_bytes: AtomicU64,
-    truncations: AtomicU64,
     undo_state: Mutex<UndoState>,
     outcomes: Mutex<Arc<Outcomes>>,
     /// `undo_state` hides records. Readable without a lock.
     hides: AtomicBool,
-    tier: Mutex<Option<Pointer>>,
-    is_tiered: AtomicBool,
-    uploaded_gap: Mutex<Option<tier::UploadedGap>>,
-    trims: OnceLock<Arc<tier::Trims>>,
     mirrored: Mutex<Option<MirroredLog>>,
-    /// The log has refused records because there is no free space.
-    has_refused: AtomicBool,
-    /// The follower has not deleted what its leader has deleted.
-    has_trim_failed: AtomicBool,
-    listed: listing::Listed,
     /// The retention when the replica was created. The maintenance may look at it only after a change.
     pub(crate) first_limits: OnceLock<[Retention; 2]>,
 }
@@ -194,6 +181,10 @@ impl Partition {
             driver.leave_repairs_to_host();
         }
         let partition = Arc::new(Self {
+            health: ReplicaHealth::new(id, context.totals.clone()),
+            listed: Listed::new(id, context.totals.clone()),
+            tier: TierState::new(log.clone()),
+            checkpointer: Checkpointer::new(id, log.clone(), context.totals.clone()),
             id,
             topic,
             metrics,
@@ -203,31 +194,17 @@ impl Partition {
             driver: Mutex::new(driver),
             completions,
             watchers: Watchers::default(),
-            may_be_offline: AtomicBool::new(false),
             could_not_follow: AtomicBool::new(false),
-            damaged: AtomicBool::new(false),
-            stale: AtomicBool::new(false),
-            missing_below: AtomicI64::new(0),
             closed: AtomicBool::new(false),
             context,
             observer,
             append_queue: AppendQueue::default(),
             timer: Timer::default(),
-            saving: tokio::sync::Mutex::new(()),
             incoming: tokio::sync::Mutex::new(None),
-            uncheckpointed_bytes: AtomicU64::new(0),
-            truncations: AtomicU64::new(0),
             undo_state: Mutex::default(),
             outcomes: Mutex::default(),
             hides: AtomicBool::new(false),
-            tier: Mutex::default(),
-            is_tiered: AtomicBool::new(false),
-            uploaded_gap: Mutex::default(),
-            trims: OnceLock::new(),
             mirrored: Mutex::default(),
-            has_refused: AtomicBool::new(false),
-            has_trim_failed: AtomicBool::new(false),
-            listed: Default::default(),
             first_limits: OnceLock::new(),
         });
         partition.record_durability(durability, flush);
@@ -283,7 +260,7 @@ impl Partition {
 
     /// The offsets and the role of the replica, as clients see them.
     pub fn status(&self) -> ReplicaStatus {
-        let stored = self.without_missing(self.whole_status());
+        let stored = self.health.without_missing(self.whole_status());
         if self.hides.load(Ordering::Acquire) { self.without_hidden(stored) } else { stored }
     }
 
@@ -358,7 +335,7 @@ impl Partition {
 
     /// Called under the driver's lock.
     fn observe(&self, driver: &PartitionDriver<Waiter>) {
-        self.update_lists(driver);
+        self.listed.update(driver, &self.closed);
         if let Some(observer) = &self.observer {
             observer.changed(driver.status());
         }

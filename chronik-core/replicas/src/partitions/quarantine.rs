@@ -55,10 +55,10 @@ impl KnownQuarantinedLogs {
 
 impl PartitionTable {
     pub fn quarantined_log_reports(&self, data_dir: &Path) -> Vec<QuarantinedLogReport> {
-        let image = self.engines().metadata().map(|(_, image)| image);
+        let image = self.engines().owner.metadata().map(|(_, image)| image);
         let kept = |((location, name), entry): (&(LogLocation, Name), &Entry)| {
             let further =
-                location.disk().and_then(|number| Some(self.engines().disk_state()?.path(number)?.to_owned()));
+                location.disk().and_then(|number| Some(self.engines().disks.state()?.path(number)?.to_owned()));
             let topic = image.as_ref().and_then(|image| image.existing_or_soft_deleted(name.log.topic));
             QuarantinedLogReport {
                 log: name.log,
@@ -94,15 +94,15 @@ impl Task {
     fn is_full(&self, location: &LogLocation) -> bool {
         let engines = self.table.engines();
         let has_refused =
-            location.disk().zip(engines.disk_state()).is_some_and(|(number, state)| state.is_full(number));
+            location.disk().zip(engines.disks.state()).is_some_and(|(number, state)| state.is_full(number));
         has_refused
             || engines.device_of(location).is_some_and(|device| !FreeSpace::new(self.reserved_bytes).has_margin(device))
     }
 
     fn step(&self, folder: &Folder, quarantined: &QuarantinedLog) -> Step {
         let (table, id) = (&self.table, folder.name.log);
-        let Some((node, image)) = table.engines().metadata() else { return Step::Wait };
-        let lossy_epoch = table.engines().disk_state().and_then(|state| state.locations.lossy_epoch(id));
+        let Some((node, image)) = table.engines().owner.metadata() else { return Step::Wait };
+        let lossy_epoch = table.engines().disks.state().and_then(|state| state.locations.lossy_epoch(id));
         let local = Local {
             works: table.get(id.topic, id.partition).is_some_and(|partition| !partition.is_offline()),
             lossy_epoch,
@@ -128,7 +128,7 @@ impl Task {
             None if is_due => folder.describe(engines).await.map_err(|why| with_causes(&why))?,
             None => return Ok(false),
         };
-        let image = engines.metadata().map(|(_, image)| image);
+        let image = engines.owner.metadata().map(|(_, image)| image);
         quarantined.is_topic_known |=
             image.is_some_and(|image| image.existing_or_soft_deleted(folder.name.log.topic).is_some());
         let step = self.step(folder, &quarantined);
@@ -220,7 +220,7 @@ pub async fn run(table: Arc<PartitionTable>, reserved_bytes: u64) {
         lock(&task.table.quarantine.0).retain(|key, _| names.contains(key));
         let mut due = Vec::new();
         // Whose they are is unknown before the registration.
-        for folder in all.into_iter().filter(|_| task.table.engines().metadata().is_some()) {
+        for folder in all.into_iter().filter(|_| task.table.engines().owner.metadata().is_some()) {
             let began = runtime.monotonic();
             match task.visit(&folder).await {
                 Ok(is_due) => due.extend(is_due.then_some(folder)),

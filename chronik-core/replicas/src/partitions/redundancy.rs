@@ -190,7 +190,7 @@ impl RedundancyChecker {
         if piece.start <= from {
             return Ok((piece, None));
         }
-        let pointer = self.engines.metadata().and_then(|(_, image)| image.pointer(id));
+        let pointer = self.engines.owner.metadata().and_then(|(_, image)| image.pointer(id));
         let instead = |end: Offset, content| Ok((Piece::default(), Some(Span { end: end.min(piece.start), content })));
         match pointer.filter(|pointer| pointer.has_records()) {
             None => instead(END, Content::Deleted),
@@ -207,7 +207,7 @@ impl RedundancyChecker {
     /// On a node with one disk, moves have no rate, and rest as long as they have worked.
     async fn keep_to_rate(&self, mut bytes: u64, worked: Duration) {
         while bytes > 0 {
-            let granted = self.engines.disk_state().map(|mut state| state.rate.ask(self.runtime.monotonic(), bytes));
+            let granted = self.engines.disks.state().map(|mut state| state.rate.ask(self.runtime.monotonic(), bytes));
             match granted {
                 None => return self.runtime.sleep(worked).await,
                 Some(Ok(granted)) => bytes -= granted,

@@ -113,7 +113,7 @@ impl Removed {
         let of_log = |((log, disk), files): ((LogId, Number), Vec<RemovedRange>)| {
             let directory = match disk {
                 DATA_DIRECTORY => absolute(&data_dir.join(DIRECTORY)),
-                _ => format!("{}/logs/{DIRECTORY}", engines.disk_state().filter(|it| it.is_online(disk))?.path(disk)?),
+                _ => format!("{}/logs/{DIRECTORY}", engines.disks.state().filter(|it| it.is_online(disk))?.path(disk)?),
             };
             let ranges =
                 |is_kept| joined(files.iter().filter(|it| it.is_kept == is_kept).map(RemovedRange::offsets).collect());
@@ -227,7 +227,7 @@ impl<'a> Keeper<'a> {
     /// Writes a file with records, if the space and the limits allow that.
     async fn store(&self, disk: Number, file: RemovedRange, content: Bytes) -> Result<(), KeepError> {
         let engine = match disk {
-            DATA_DIRECTORY => self.engines.for_metadata().clone(),
+            DATA_DIRECTORY => self.engines.registry.for_metadata().clone(),
             _ => self.engines.engine(&LogLocation::Disk(disk)).map_err(|why| io::Error::other(with_causes(&why)))?,
         };
         let usage = self.on_disk(disk, move |_| Ok(engine.usage())).await?;
@@ -258,7 +258,7 @@ impl<'a> Keeper<'a> {
         job: impl FnOnce(&dyn RemovedFiles) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         if disk != DATA_DIRECTORY {
-            return self.engines.with_removed_files(disk, job).await;
+            return self.engines.disks.with_removed_files(disk, job).await;
         }
         let files = self.files.clone();
         self.runtime.blocking(move || job(&*files)).await
@@ -285,7 +285,7 @@ impl<'a> Keeper<'a> {
         let _permits = self.removed.writing.acquire_many(WRITING_MAX).await;
         let all = Vec::from_iter(lock(&self.removed.inventory).0.keys().copied());
         let exists = |topic: &TopicId| image.existing_or_soft_deleted(*topic).is_some();
-        let is_known = |topic: &TopicId| exists(topic) || self.engines.has_deleted_left_log(*topic);
+        let is_known = |topic: &TopicId| exists(topic) || self.engines.owner.has_deleted_left_log(*topic);
         lock(&self.removed.known_topics).extend(all.iter().map(|file| file.log.topic).filter(is_known));
         for file in all {
             if !exists(&file.log.topic) && lock(&self.removed.known_topics).contains(&file.log.topic) {
@@ -313,7 +313,7 @@ impl<'a> Keeper<'a> {
         };
         let mut inventory = Inventory(self.on_disk(DATA_DIRECTORY, list).await?.into_iter().collect());
         let (mut disks, mut listed_disks) = (BTreeMap::new(), BTreeSet::new());
-        for disk in self.engines.further_locations().0.iter().filter_map(LogLocation::disk) {
+        for disk in self.engines.disks.further_locations().0.iter().filter_map(LogLocation::disk) {
             let is_empty = !self.removed.has_files_on(disk) && lock(&self.removed.listed_disks).contains(&disk);
             let Ok(listed) = (if is_empty { Ok(Vec::new()) } else { self.on_disk(disk, list).await }) else { continue };
             listed_disks.insert(disk);
@@ -337,7 +337,7 @@ pub async fn run(table: Arc<PartitionTable>) {
     let mut has_failed = false;
     loop {
         let mut listed = keeper.list().await;
-        if let Some((_, image)) = table.engines().metadata().filter(|_| listed.is_ok()) {
+        if let Some((_, image)) = table.engines().owner.metadata().filter(|_| listed.is_ok()) {
             listed = keeper.erase(&image).await;
         }
         if let Err(why) = &listed
@@ -347,7 +347,7 @@ pub async fn run(table: Arc<PartitionTable>) {
         }
         has_failed = listed.is_err();
         keeper.check_refills(&table).await;
-        let has_disks = table.engines().disk_state().is_some();
+        let has_disks = table.engines().disks.state().is_some();
         if !has_failed && !has_disks && lock(&removed.inventory).0.is_empty() && lock(&removed.refills).is_empty() {
             removed.added.notified().await;
         }

@@ -71,7 +71,7 @@ impl StaleCopies {
 
     /// `None` if the node no longer has the replica.
     fn replica(&self, id: LogId) -> Option<Replica> {
-        match self.engines.metadata() {
+        match self.engines.owner.metadata() {
             Some((node, image)) => Replica::of(&image, node, id),
             None => Some(Replica { is_only_copy: true, is_in_sync: true, ..Replica::default() }),
         }
@@ -83,7 +83,7 @@ impl StaleCopies {
         let mut gone = [logs.listed(), logs.former()].concat();
         let Listing { copies, mut unexamined } = logs.list().await;
         let mut facts = Facts { replica: self.replica(id)?, works: logs.serving().is_some(), ..Facts::default() };
-        if let Some(state) = self.engines.disk_state() {
+        if let Some(state) = self.engines.disks.state() {
             unexamined.retain(|(location, _)| location.disk().is_none_or(|number| state.is_online(number)));
             let full =
                 state.disks.iter().filter(|(_, it)| it.space.is_full() || it.fitness.lack() == Some(Lack::Space));

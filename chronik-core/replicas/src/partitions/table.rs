@@ -9,11 +9,17 @@
 //!
 //! **Sessions.** Each replica knows all sessions with other nodes from its creation: replicas are added and sessions
 //! are reported under the same lock.
+//!
+//! **Lock order.** `assigning` is held while logs are opened and deleted. Then come `backlog`, which makes it one step to read an
+//! assignment and to apply it, `sessions`, and `replicas`. The parts [`Assignments`], [`OfflineReplicas`] and [`SoftDeletedLogs`] have
+//! their own locks, which come last.
 
+mod assignments;
 mod backlog;
 mod disks;
 mod former_end;
 pub mod identities;
+mod offline_replicas;
 mod offline_reports;
 mod open_replicas;
 mod opening;
@@ -23,6 +29,8 @@ mod shortened;
 pub mod soft_deleted;
 pub mod waits;
 
+use self::assignments::Assignments;
+use self::offline_replicas::OfflineReplicas;
 use self::open_replicas::OpenReplicas;
 use super::Partition;
 use super::future_logs::FutureLogs;
@@ -42,7 +50,6 @@ use chronik_core::metadata::undo::UndoState;
 use chronik_core::names::TRANSACTION_STATE;
 use chronik_core::partition::mirrored::MirroredLog;
 use chronik_core::partition::outcomes::Outcomes;
-use chronik_core::problems::Unusable;
 use chronik_core::problems::coordinators::AbortedTransaction;
 use chronik_core::replication::Event;
 use chronik_core::wal::{EngineError, Survives, WalError};
@@ -52,7 +59,6 @@ use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use opening::{Opened, Opening, Terms, open_log};
-use reopening::Retries;
 use soft_deleted::SoftDeletedLogs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -80,7 +86,7 @@ pub struct Assignment {
     /// Another node is the leader, and this replica is neither in sync nor eligible: a damaged log may be replaced by
     /// an empty one.
     pub is_replaceable: bool,
-    /// A missing log is created. Otherwise it is reported by [`PartitionTable::missing`].
+    /// A missing log is created. Otherwise it is reported by [`OfflineReplicas::missing`].
     pub may_create: bool,
     /// The partition has no other replica.
     pub is_only_copy: bool,
@@ -132,16 +138,8 @@ pub struct PartitionTable {
     pub quarantine: super::quarantine::KnownQuarantinedLogs,
     context: PartitionContext,
     replicas: RwLock<OpenReplicas>,
-    /// Logs that were opened without records that had been committed.
-    damaged: Mutex<Vec<LogId>>,
-    /// Assigned logs that are missing and were not to be created.
-    missing: Mutex<BTreeSet<LogId>>,
-    /// Assigned logs that could not be opened, with the reason if a retry is pointless.
-    unopened: Mutex<BTreeMap<LogId, Option<(Unusable, String)>>>,
-    /// The last assignment of each replica.
-    wanted: Mutex<BTreeMap<LogId, Assignment>>,
-    offline_reports: Mutex<offline_reports::OfflineReports>,
-    retries: Mutex<Retries>,
+    pub assignments: Assignments,
+    pub offline: OfflineReplicas,
     backlog: Mutex<backlog::Backlog>,
     backlog_ended: tokio::sync::Notify,
     claim_ended: tokio::sync::Notify,
@@ -176,14 +174,10 @@ impl PartitionTable {
             quarantine: Default::default(),
             engines,
             soft_deleted: SoftDeletedLogs::default(),
+            offline: OfflineReplicas::new(context.runtime.clone()),
             context,
             replicas: RwLock::default(),
-            damaged: Mutex::default(),
-            missing: Mutex::default(),
-            unopened: Mutex::default(),
-            wanted: Mutex::default(),
-            offline_reports: Mutex::default(),
-            retries: Mutex::default(),
+            assignments: Assignments::default(),
             backlog: Mutex::default(),
             backlog_ended: tokio::sync::Notify::new(),
             claim_ended: tokio::sync::Notify::new(),
@@ -211,25 +205,11 @@ impl PartitionTable {
         self.replicas.read().unwrap_or_else(PoisonError::into_inner).get(&LogId { topic, partition }).cloned()
     }
 
-    /// Whether the replica is assigned to this broker, even if its log could not be opened.
-    pub fn is_assigned(&self, id: LogId) -> bool {
-        lock(&self.wanted).contains_key(&id)
-    }
-
     /// Whether the replica is assigned, and its records may outlive this process.
     pub(super) fn is_persistent(&self, id: LogId) -> bool {
-        let is_volatile = |engine: &str| self.engines.stored(engine).is_some_and(|it| it.survives == Survives::Nothing);
-        lock(&self.wanted).get(&id).is_some_and(|it| it.second_engine.is_some() || !is_volatile(&it.storage))
-    }
-
-    /// Whether the replica was assigned after the registration of this process.
-    pub(super) fn has_role(&self, id: LogId) -> bool {
-        lock(&self.wanted).get(&id).is_some_and(|it| it.role_change.epoch >= LeaderEpoch(0))
-    }
-
-    /// The assigned replicas for which `holds`.
-    pub fn assigned(&self, holds: impl Fn(LogId) -> bool) -> Vec<Assignment> {
-        lock(&self.wanted).values().filter(|wanted| holds(wanted.id)).cloned().collect()
+        let is_volatile =
+            |engine: &str| self.engines.registry.stored(engine).is_some_and(|it| it.survives == Survives::Nothing);
+        self.assignments.with(id, |it| it.second_engine.is_some() || !is_volatile(&it.storage)) == Some(true)
     }
 
     /// Whether replicas on this broker are being opened, lack committed records, or send records to replicas that are not
@@ -241,8 +221,8 @@ impl PartitionTable {
     /// The number of logs that [`Self::assign_within`] has yet to check in the background. `None` if it has ended.
     pub fn unchecked(&self) -> Option<usize> {
         self.is_checking.load(Ordering::Relaxed).then(|| {
-            let (open, failed) = (self.len(), lock(&self.unopened).len());
-            lock(&self.wanted).len().saturating_sub(open + failed)
+            let (open, failed) = (self.len(), self.offline.unopened().len());
+            self.assignments.len().saturating_sub(open + failed)
         })
     }
 
@@ -303,7 +283,7 @@ impl PartitionTable {
             while opening.len() < OPENING_MAX
                 && let Some((mut wanted, how)) = waiting.pop()
             {
-                wanted.may_create &= !self.may_hide_loss(&wanted);
+                wanted.may_create &= !self.offline.may_hide_loss(&wanted);
                 wanted.is_replaceable &= !self.totals().damage.holds(wanted.id);
                 let (id, engines) = (wanted.id, self.engines.clone());
                 let terms = Terms {
@@ -311,7 +291,7 @@ impl PartitionTable {
                     awaits_repair: self.totals().damage.would_hold(id),
                     has_intact_leader: self.has_intact_leader(&wanted),
                     reason: self.reason_to_set_aside(&wanted),
-                    is_stale: self.get(id.topic, id.partition).is_some_and(|partition| partition.is_stale()),
+                    is_stale: self.get(id.topic, id.partition).is_some_and(|partition| partition.health.is_stale()),
                 };
                 if let Opening::Replace = how {
                     if !terms.has_intact_leader {
@@ -336,10 +316,10 @@ impl PartitionTable {
                 None => return failures,
                 Some(Ok((id, Ok(opened)))) => self.add_opened(id, opened),
                 Some(Ok((id, Err(missing @ OpenError::Missing { .. }))))
-                    if self.get(id.topic, id.partition).is_none() && !lock(&self.retries).awaits_engine(id) =>
+                    if self.get(id.topic, id.partition).is_none() && !self.offline.awaits_engine(id) =>
                 {
                     self.report_missing(id, &missing);
-                    lock(&self.missing).insert(id);
+                    self.offline.add_missing(id);
                 }
                 Some(Ok((id, Err(failure)))) => {
                     self.record_failure(id, &failure);
@@ -353,9 +333,9 @@ impl PartitionTable {
 
     /// Logs a warning, unless the start finds a replica whose log this data directory has never had.
     fn report_missing(&self, id: LogId, missing: &OpenError) {
-        let at_start = lock(&self.wanted).get(&id).filter(|wanted| !wanted.may_create).map(|it| it.topic.clone());
+        let at_start = self.assignments.get(id).filter(|wanted| !wanted.may_create).map(|it| it.topic);
         match at_start {
-            Some(topic) if !self.engines.was_created(id) => {
+            Some(topic) if !self.engines.created.contains(id) => {
                 tracing::info!(topic, partition = id.partition, "this replica is new on this node, and gets a log");
             }
             _ => tracing::warn!("{missing}"),
@@ -386,19 +366,20 @@ impl PartitionTable {
         let Opened { wanted, log, mut recovered, replayed_bytes, skipped, mut offline_until, lost, former_end, .. } =
             opened;
         lock(&self.totals().lost_records).extend(lost.map(|lost| (id, lost)));
-        if lock(&self.retries).refilling.contains(&id) {
+        if self.offline.is_refilling(id) {
             // The leader may still expect the records of the log on the offline disk.
             offline_until = Some(OfflineUntil::Attached);
         }
         self.totals().watermarks.apply(id, &mut recovered);
         self.report_aborted(&wanted, &opened.aborted);
-        let has_lost =
-            self.engines.take_replacement(id) || recovered.is_damaged() || recovered.log.end < opened.confirmed_end;
+        let has_lost = self.engines.absent.take_replacement(id)
+            || recovered.is_damaged()
+            || recovered.log.end < opened.confirmed_end;
         // A log that reaches its former end aborts its open transactions itself.
         let has_open = former_end.is_none() && recovered.checkpoint.producers.transactions().any_open();
         if has_lost
             && (has_open || wanted.topic == TRANSACTION_STATE)
-            && let Some((_, image)) = self.engines.metadata()
+            && let Some((_, image)) = self.engines.owner.metadata()
         {
             self.add_unrecorded_loss(id, &image);
         }
@@ -406,9 +387,8 @@ impl PartitionTable {
             self.record_refill(&wanted, recovered.log.end);
         }
         skipped.into_iter().for_each(|offset| self.totals().damage.report(id, offset, true));
-        lock(&self.unopened).remove(&id);
-        lock(&self.retries).forget(id);
-        lock(&self.retries).former_ends.extend(former_end.map(|end| (id, end)));
+        self.offline.forget(id);
+        former_end.into_iter().for_each(|end| self.offline.add_former_end(id, end));
         self.soft_deleted.forget(id);
         if recovered.is_damaged() {
             tracing::error!(
@@ -416,7 +396,7 @@ impl PartitionTable {
                 partition = wanted.id.partition,
                 "the log was reopened without records that had been committed"
             );
-            lock(&self.damaged).push(wanted.id);
+            self.offline.add_damaged(wanted.id);
         }
         let mut backlog = lock(&self.backlog);
         let sessions = lock(&self.sessions);
@@ -438,7 +418,7 @@ impl PartitionTable {
         let previous = replicas.insert(id, partition.clone());
         drop(replicas);
         drop(sessions);
-        partition.list_watermark();
+        partition.listed.list_watermark();
         partition.end_after_restore();
         self.future_logs.assign(&wanted, &partition);
         self.catch_up(&mut backlog, &partition, &wanted);
@@ -455,7 +435,7 @@ impl PartitionTable {
         let is_idle = wanted.role_change.epoch < LeaderEpoch(0);
         let is_alone =
             matches!(&wanted.role_change.part, Part::Lead { membership, .. } if membership.in_sync.len() <= 1);
-        is_idle || is_alone || self.engines.is_given_up(wanted.id) || lock(&self.damaged).contains(&wanted.id)
+        is_idle || is_alone || self.engines.absent.is_given_up(wanted.id) || self.offline.is_damaged(wanted.id)
     }
 
     /// Handles an event of the replication channel.
@@ -484,32 +464,27 @@ impl PartitionTable {
         }
     }
 
-    /// Logs that were opened without records that had been committed.
-    pub fn damaged(&self) -> Vec<LogId> {
-        lock(&self.damaged).clone()
-    }
-
     /// Lets these logs get new checkpoints. Otherwise the next start would report their losses again.
     pub fn losses_are_reported(&self) {
-        self.damaged().iter().filter_map(|id| self.get(id.topic, id.partition)).for_each(|it| it.add_uncheckpointed(1));
-    }
-
-    /// Assigned logs that are missing.
-    pub fn missing(&self) -> Vec<LogId> {
-        lock(&self.missing).iter().copied().collect()
+        self.offline
+            .damaged()
+            .iter()
+            .filter_map(|id| self.get(id.topic, id.partition))
+            .for_each(|it| it.add_uncheckpointed(1));
     }
 
     /// Damaged logs, and logs that cannot be opened for another reason that a retry does not remove.
     pub fn unusable(&self) -> Vec<LogId> {
-        let mut unusable: Vec<LogId> =
-            lock(&self.unopened).iter().filter(|(_, why)| why.is_some()).map(|(id, _)| *id).collect();
-        unusable.extend(self.all().iter().filter(|partition| partition.is_damaged()).map(|partition| partition.id()));
+        let mut unusable = self.offline.unusable();
+        unusable.extend(
+            self.all().iter().filter(|partition| partition.health.is_damaged()).map(|partition| partition.id()),
+        );
         unusable
     }
 
     /// Logs that have failed or could not be opened, ordered by id. The controller uses them to choose leaders.
     pub fn offline(&self) -> Vec<LogId> {
-        let mut offline: BTreeSet<LogId> = lock(&self.unopened).keys().copied().collect();
+        let mut offline = BTreeSet::from_iter(self.offline.unopened());
         offline.extend(
             self.may_be_offline().iter().filter(|partition| partition.is_offline()).map(|partition| partition.id()),
         );
@@ -519,25 +494,14 @@ impl PartitionTable {
     /// Whether no record of the replica can be read or written. A log that has only failed still serves reads.
     pub fn has_no_log(&self, id: LogId) -> bool {
         match self.get(id.topic, id.partition) {
-            Some(partition) => partition.may_be_offline() && self.engines.waits_for_disk(id),
-            None => lock(&self.unopened).contains_key(&id),
+            Some(partition) => partition.listed.may_be_offline() && self.engines.waits_for_disk(id),
+            None => self.offline.is_unopened(id),
         }
-    }
-
-    /// Replaces the set of logs that the controller has recorded as offline on this broker.
-    pub fn set_known_offline(&self, logs: impl IntoIterator<Item = LogId>) {
-        lock(&self.offline_reports).set_recorded(logs.into_iter().collect());
     }
 
     /// Replicas whose log has failed, or that are still offline after their log was reopened.
     fn may_be_offline(&self) -> Vec<Arc<Partition>> {
-        self.listed(&self.totals().offline, Partition::may_be_offline)
-    }
-
-    /// Another replica is the leader, and this one is neither in sync nor eligible, and cannot become so while the
-    /// controller has recorded it as offline.
-    fn is_replaced(&self, wanted: &Assignment) -> bool {
-        wanted.is_replaceable && lock(&self.offline_reports).is_known_offline(wanted.id)
+        self.listed(&self.totals().offline, |it| it.listed.may_be_offline())
     }
 
     /// The broker epoch of the session with a node, if there is one.
@@ -546,9 +510,8 @@ impl PartitionTable {
     }
 
     fn unassign(&self, id: LogId) {
-        lock(&self.unopened).remove(&id);
-        lock(&self.wanted).remove(&id);
-        lock(&self.retries).forget(id);
+        self.assignments.remove(id);
+        self.offline.forget(id);
         self.future_logs.forget(id);
         self.totals().refusing.remove(id);
         self.totals().hiding.remove(id);
@@ -586,7 +549,7 @@ impl PartitionTable {
             self.delete_next(usize::MAX).await;
             self.write_identities(self.engines.needing_identity(0), STOPPING_MAX).await;
             let save = |partition: Arc<Partition>| async move {
-                if partition.uncheckpointed_bytes() > 0
+                if partition.checkpointer.uncheckpointed_bytes() > 0
                     && let Err(failure) = partition.save_checkpoint().await
                 {
                     // The log is synced and closed below. Without a checkpoint, the next start only takes longer.

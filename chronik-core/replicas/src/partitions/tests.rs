@@ -219,7 +219,7 @@ async fn changed_limits_apply_within_seconds_and_keep_what_is_within_them() {
     .await;
     let change = |to: Retention| {
         *limits.lock().expect("no panic") = to;
-        partition.wake_maintenance();
+        partition.listed.wake_maintenance();
     };
     let seconds = |count| tokio::time::sleep(Duration::from_secs(count));
     for _ in 0..10 {
@@ -255,7 +255,7 @@ async fn changed_limits_apply_as_soon_as_a_full_disk_has_space() {
     tokio::time::sleep(Duration::from_secs(2)).await;
     engine.failures.writes_of_values.store(true, Ordering::Relaxed);
     *limits.lock().expect("no panic") = Retention { age_ms_max: Some(1_000), bytes_max: None };
-    partition.wake_maintenance();
+    partition.listed.wake_maintenance();
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(partition.status().log_start, Offset(0));
     engine.failures.writes_of_values.store(false, Ordering::Relaxed);
@@ -274,7 +274,7 @@ async fn a_follower_applies_changed_limits_when_it_is_elected() {
     let part = Part::Follow { leader: None, unclean_epoch: None, uncompared_epoch: None };
     partition.become_role(RoleChange { epoch: LeaderEpoch(1), part, ..single_replica() });
     *limits.lock().expect("no panic") = Retention { age_ms_max: Some(1_000), bytes_max: None };
-    partition.wake_maintenance();
+    partition.listed.wake_maintenance();
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(partition.status().log_start, Offset(0));
     partition.become_role(RoleChange { epoch: LeaderEpoch(2), ..single_replica() });
@@ -325,7 +325,7 @@ async fn a_lower_limit_frees_space_in_the_only_segment() {
     };
     assert!(used_bytes() > 9_000_000);
     *limits.lock().expect("no panic") = Retention { age_ms_max: None, bytes_max: Some(3_000_000) };
-    partition.wake_maintenance();
+    partition.listed.wake_maintenance();
     // The newest three million bytes are within the limit.
     wait_until(|| partition.status().log_start == Offset(70) && used_bytes() < 4_000_000).await;
     assert!((3_000_000..4_000_000).contains(&partition.log_state().bytes));

@@ -90,6 +90,10 @@ impl Totals {
         }
     }
 
+    pub(super) fn engines(&self) -> Option<Arc<Engines>> {
+        self.engines.get()?.upgrade()
+    }
+
     /// The bytes of `replication.memory_bytes` that are in use.
     pub fn sending_bytes(&self) -> u64 {
         self.sending.used_bytes()

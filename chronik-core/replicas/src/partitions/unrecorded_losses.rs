@@ -43,7 +43,10 @@ impl PartitionTable {
         let is_short = |log: &LogId| {
             self.totals().watermarks.get(*log).and_then(|stored| self.is_short(*log, stored)) == Some(true)
         };
-        states.filter(is_short).chain(self.engines().doubted()).for_each(|log| self.add_unrecorded_loss(log, image));
+        states
+            .filter(is_short)
+            .chain(self.engines().disks.doubted())
+            .for_each(|log| self.add_unrecorded_loss(log, image));
     }
 
     /// The losses that this node must report now.
@@ -60,7 +63,10 @@ impl PartitionTable {
 
     pub(super) fn with_unrecorded_loss(&self, log: LogId, mut role: RoleChange) -> RoleChange {
         if let Part::Lead { unclean_epoch, .. } = &mut role.part
-            && self.totals().unrecorded_losses.has(log, self.engines().metadata().as_ref().map(|(_, image)| &**image))
+            && self
+                .totals()
+                .unrecorded_losses
+                .has(log, self.engines().owner.metadata().as_ref().map(|(_, image)| &**image))
         {
             *unclean_epoch = Some(role.epoch);
         }
@@ -70,7 +76,7 @@ impl PartitionTable {
 
 impl Partition {
     pub fn has_unrecorded_loss(&self) -> bool {
-        let metadata = self.totals().engines.get().and_then(|engines| engines.upgrade()?.metadata());
+        let metadata = self.totals().engines.get().and_then(|engines| engines.upgrade()?.owner.metadata());
         self.totals().unrecorded_losses.has(self.id(), metadata.as_ref().map(|(_, image)| &**image))
     }
 }

@@ -111,10 +111,10 @@ impl PartitionTable {
     pub async fn read_watermarks(&self, directory_id: [u8; 16]) {
         let watermarks = &self.totals().watermarks;
         watermarks.directory_id.get_or_init(|| directory_id);
-        let is_unusable = match self.engines().read_state_file::<Option<Content>>(WATERMARKS).await {
+        let is_unusable = match self.engines().state_files.read::<Option<Content>>(WATERMARKS).await {
             Ok(content) => {
                 *lock(&watermarks.latest) = content.and_then(|it| it.for_directory(&directory_id)).unwrap_or_default();
-                self.engines().is_state_file_damaged(WATERMARKS)
+                self.engines().state_files.is_damaged(WATERMARKS)
             }
             Err(why) => {
                 tracing::warn!("the stored high watermarks cannot be read, and are written anew: {why}");
@@ -128,7 +128,7 @@ impl PartitionTable {
     /// checkpoint shows that.
     pub fn short_logs(&self, node: NodeId, image: &Image, was_stop_clean: bool) -> Vec<(LogId, StoredWatermark)> {
         let all = lock(&self.totals().watermarks.latest).clone();
-        let missing = BTreeSet::from_iter(self.missing());
+        let missing = BTreeSet::from_iter(self.offline.missing());
         let (mut short, mut unopened) = (Vec::new(), Vec::new());
         for (id, stored) in all {
             if !self.is_persistent(id) || !image.expects_records(node, id, stored) {
@@ -171,16 +171,16 @@ impl PartitionTable {
     fn keeps_watermark(&self, partition: &Partition, new: Option<StoredWatermark>) -> bool {
         let id = partition.id();
         let Some(stored) = self.totals().watermarks.get(id) else { return false };
-        if self.has_former_end(id) {
+        if self.offline.has_former_end(id) {
             return true;
         }
-        let Some((node, image)) = self.engines().metadata() else { return false };
+        let Some((node, image)) = self.engines().owner.metadata() else { return false };
         if new.is_some_and(|new| !stored.is_after(new)) || !image.expects_records(node, id, stored) {
             return false;
         }
         // An in-sync replica has all records that are left. Before the registration, the set is that of the former process.
         let is_in_sync = image.replica_of(node, id).is_some_and(|state| state.isr.contains(&node));
-        self.is_persistent(id) && !(is_in_sync && self.has_role(id))
+        self.is_persistent(id) && !(is_in_sync && self.assignments.has_role(id))
     }
 
     /// Returns whether one has changed. A replica that stays locked keeps its former value, and stays listed.
@@ -219,8 +219,8 @@ impl PartitionTable {
         if *is_unwritten {
             let mut all = lock(&watermarks.latest).clone();
             // Replicas may have been removed while the node was down.
-            all.retain(|id, _| self.is_assigned(*id));
-            self.engines().write_state_file(WATERMARKS, Content::of(&all, directory_id)).await?;
+            all.retain(|id, _| self.assignments.contains(*id));
+            self.engines().state_files.write(WATERMARKS, Content::of(&all, directory_id)).await?;
             *is_unwritten = false;
         }
         Ok(())

@@ -94,7 +94,7 @@ async fn start_broker() -> Running {
     let runtime = Runtime::tokio(Clock::start()).expect("a thread");
     let engines = Arc::new(Engines::only("memory", Arc::new(MemoryEngine::new(16 << 20))));
     let options = Options::new(NodeId(config.node.id), cluster_defaults(&config, &engines));
-    let metadata = MetadataLog::open(engines.for_metadata().clone(), options, runtime.clone()).await;
+    let metadata = MetadataLog::open(engines.registry.for_metadata().clone(), options, runtime.clone()).await;
     let metadata = metadata.expect("the log opens");
     metadata.register(None, Vec::new(), true, Vec::new()).await.expect("registered");
     let begun = start::begin(start::Parts {
@@ -116,7 +116,7 @@ async fn start_broker() -> Running {
     let running = begun.await.expect("it begins").finish().await;
     let kerberos =
         Kerberos { tickets: Arc::new(Fake), rules: KerberosRules::default(), default_realm: Some("R".into()) };
-    running.broker.authentication.accept_tickets([("kafka".to_owned(), kerberos)].into());
+    running.broker.security.authentication.accept_tickets([("kafka".to_owned(), kerberos)].into());
     running
 }
 

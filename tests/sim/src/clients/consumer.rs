@@ -280,12 +280,13 @@ impl Consumer {
         let look = move |broker: &Broker| -> Box<dyn FnOnce(FetchResponse)> {
             epoch.set(epoch_on(broker, log));
             let (began, readable) = (sim.elapsed(), readable_end(broker, log));
-            let partition = broker.partitions.get(log.topic, log.partition);
+            let partition = broker.replicas.partitions.get(log.topic, log.partition);
             // The object store has faults, and takes its time.
             let (replica, was_local) =
-                (partition.clone(), partition.as_ref().is_none_or(|it| it.source(position) == Source::Local));
-            let is_local =
-                move || was_local && replica.is_none_or(|it| it.tier().is_none() || it.log_state().start <= position);
+                (partition.clone(), partition.as_ref().is_none_or(|it| it.tier.source(position) == Source::Local));
+            let is_local = move || {
+                was_local && replica.is_none_or(|it| it.tier.pointer().is_none() || it.log_state().start <= position)
+            };
             // A response has records of one segment.
             let ends_segment = move |at| {
                 let segments = partition.and_then(|partition| Some(partition.log().segmented()?.segments()));
@@ -355,7 +356,7 @@ fn has_topic_of(broker: &Broker, log: LogId) -> bool {
 
 /// The offset up to which consumers can read from a broker.
 fn readable_end(broker: &Broker, log: LogId) -> Offset {
-    let partition = broker.partitions.get(log.topic, log.partition);
+    let partition = broker.replicas.partitions.get(log.topic, log.partition);
     partition.map_or(Offset::ZERO, |partition| partition.status().high_watermark)
 }
 

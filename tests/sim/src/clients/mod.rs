@@ -78,7 +78,7 @@ pub struct KnownLeader {
 
 /// The leader epoch of a broker's replica, if it has one.
 fn epoch_on(broker: &Broker, log: LogId) -> LeaderEpoch {
-    let partition = broker.partitions.get(log.topic, log.partition);
+    let partition = broker.replicas.partitions.get(log.topic, log.partition);
     partition.map_or(LeaderEpoch(-1), |partition| partition.status().epoch)
 }
 

@@ -220,7 +220,7 @@ impl Simulation {
     /// The committed offset of a producer's group, from its coordinator.
     fn committed_offset(&self, number: usize) -> Option<i64> {
         let name = name(number);
-        let shards = self.running().into_iter().filter_map(|node| node.broker()?.groups.find(&name).ok());
+        let shards = self.running().into_iter().filter_map(|node| node.broker()?.coordinators.groups.find(&name).ok());
         let mut loaded = shards.filter(|shard| shard.is_loaded());
         loaded.find_map(|shard| shard.read(|groups| Some(groups.committed_offsets(&name).get(LEDGER, 0)?.offset)))
     }

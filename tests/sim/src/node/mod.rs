@@ -320,7 +320,7 @@ impl Node {
     async fn shut_down(&self, running: &mut Running) {
         running.hand_over().await;
         running.stop().await;
-        let closed = running.broker.partitions.shut_down().await;
+        let closed = running.broker.replicas.partitions.shut_down().await;
         running.broker.metadata.close().await;
         let disk = self.started.borrow().raft_disk.clone();
         if let Some(disk) = disk {
@@ -367,6 +367,7 @@ impl Node {
     pub fn checkpoints(&self) -> Vec<(String, Offset)> {
         let Some(broker) = self.broker() else { return Vec::new() };
         let logs = broker
+            .replicas
             .partitions
             .all()
             .into_iter()
@@ -388,8 +389,6 @@ impl Node {
             records = Arc::new(SizedEngine { inner: records, sizes, fill_percent });
         }
         let mut engines = Engines::only(ENGINE, records);
-        engines.state_files =
-            Some(Arc::new(replica_files::SelectedStateFiles(state_files::DiskStateFiles(drive.clone()))));
         engines.removed_files = Some(Arc::new(state_files::DiskStateFiles(drive.clone())));
         if let Some(bytes) = settings.tiny_bytes {
             engines.set_whole_checkpoint_bytes_max(bytes as usize / 4);
@@ -397,7 +396,11 @@ impl Node {
         if settings.keeps_all_state_files || settings.single_fault.is_some() {
             let state_files = state_files::DiskStateFiles(drive);
             chronik_replicas::engines::state_files::check_formats(&state_files)?;
-            engines.state_files = Some(Arc::new(state_files));
+            engines.state_files.keep_in(Arc::new(state_files));
+        } else {
+            engines
+                .state_files
+                .keep_in(Arc::new(replica_files::SelectedStateFiles(state_files::DiskStateFiles(drive))));
         }
         if let Some(setup) = &settings.single_fault {
             setup.configure_engines(context.node, &mut engines);
@@ -413,21 +416,21 @@ impl Node {
             rng: Mutex::new(sim.roll(crate::rng::Rng::fork)),
         }));
         if lock(&settings.without_second_engine).contains(&context.node) {
-            engines.set_absent(SECOND_ENGINE);
+            engines.absent.add(SECOND_ENGINE);
         } else if let Some(disk) = disks.second {
             let second = SegmentEngine::over(Arc::new(disk), lanes.clone(), settings.engine.clone())?;
             engines.set_found(SECOND_ENGINE, second.list().await?);
-            engines.set_found(ENGINE, engines.for_metadata().list().await?);
+            engines.set_found(ENGINE, engines.registry.for_metadata().list().await?);
             let mut second: Arc<dyn WalEngine> = Arc::new(second);
             if let Some(faults) = settings.plugin.clone() {
                 second = Arc::new(plugin::Plugin { inner: second, node: context.node, faults });
             }
-            engines.add(SECOND_ENGINE, SECOND_ENGINE.to_owned(), second);
+            engines.registry.add(SECOND_ENGINE, SECOND_ENGINE.to_owned(), second);
         }
         if let Some(own) = &disks.own {
             // Topics that need segments stay in the built-in engine.
-            engines.add(OWN_ENGINE, OWN_ENGINE.to_owned(), own.start(lanes.clone())?);
-            engines.set_default(OWN_ENGINE);
+            engines.registry.add(OWN_ENGINE, OWN_ENGINE.to_owned(), own.start(lanes.clone())?);
+            engines.registry.set_default(OWN_ENGINE);
         }
         Ok(engines)
     }
@@ -528,7 +531,7 @@ impl Node {
             let named = |name: &str| (name.to_owned(), Ok(EngineTraits { label: name.to_owned(), ..traits.clone() }));
             defaults.storage = StorageEngines::new(ENGINE, [ENGINE, SECOND_ENGINE].map(named).into());
         }
-        let records = engines.for_metadata().clone();
+        let records = engines.registry.for_metadata().clone();
         let directory = Directory { runtime: runtime.clone(), node, defaults, records, raft: Arc::new(raft) };
         let metrics = Arc::new(Metrics::default());
         let (mut cluster, mut forwarded, mut channel): (_, _, Arc<dyn ReplicationChannel>) =
@@ -596,7 +599,7 @@ impl Node {
         let every = settings.checkpoint_every;
         loop {
             sim.sleep(process, sim.roll(|rng| rng.span(every / 2, every * 2))).await;
-            for partition in broker.partitions.all() {
+            for partition in broker.replicas.partitions.all() {
                 let _tried_again_later = partition.save_checkpoint().await;
             }
         }

@@ -3,7 +3,7 @@
 use super::state_files::DiskStateFiles;
 use chronik_core::partition::removed::{DIRECTORY, RemovedRange};
 use chronik_replicas::engines::removed_files::RemovedFiles;
-use chronik_replicas::engines::state_files::{DISK_COUNTERS, DISKS, StateFiles, WATERMARKS};
+use chronik_replicas::engines::state_files::{DISK_COUNTERS, DISKS, StateFileStore, WATERMARKS};
 use chronik_storage_segment::disk::{self, Durable};
 use std::io;
 use std::path::Path;
@@ -14,13 +14,13 @@ const SELECTED_STATE_FILES: [&str; 3] = [WATERMARKS, DISKS, DISK_COUNTERS];
 /// such operator.
 pub struct SelectedStateFiles(pub DiskStateFiles);
 
-impl StateFiles for SelectedStateFiles {
+impl StateFileStore for SelectedStateFiles {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         if SELECTED_STATE_FILES.contains(&name) { self.0.read(name) } else { Err(io::ErrorKind::NotFound.into()) }
     }
 
     fn write(&self, name: &str, content: &[u8]) -> io::Result<()> {
-        if SELECTED_STATE_FILES.contains(&name) { StateFiles::write(&self.0, name, content) } else { Ok(()) }
+        if SELECTED_STATE_FILES.contains(&name) { StateFileStore::write(&self.0, name, content) } else { Ok(()) }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The small files of a node, in the root of its disk for records.
 
-use chronik_replicas::engines::state_files::StateFiles;
+use chronik_replicas::engines::state_files::StateFileStore;
 use chronik_storage_segment::disk::{self, Disk, Durable};
 use std::io;
 use std::path::Path;
@@ -11,7 +11,7 @@ const FILE_BYTES_MAX: usize = 1 << 20;
 
 pub struct DiskStateFiles(pub Arc<dyn Disk>);
 
-impl StateFiles for DiskStateFiles {
+impl StateFileStore for DiskStateFiles {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         disk::read_small(&*self.0, Path::new(name), FILE_BYTES_MAX)?.ok_or_else(|| io::ErrorKind::NotFound.into())
     }

@@ -97,7 +97,7 @@ impl Simulation {
     fn partition_bytes(&self) -> BTreeMap<LogId, u64> {
         let mut sizes = BTreeMap::new();
         for partition in
-            self.running().iter().filter_map(|node| node.broker()).flat_map(|broker| broker.partitions.all())
+            self.running().iter().filter_map(|node| node.broker()).flat_map(|broker| broker.replicas.partitions.all())
         {
             let size = sizes.entry(partition.id()).or_default();
             *size = partition.log_state().bytes.max(*size);

@@ -26,7 +26,7 @@ const TRANSACTIONAL_ID: &str = "shop";
 
 impl Cluster {
     fn partition(&self, node: NodeId) -> Option<Arc<Partition>> {
-        self.simulation.node(node)?.broker()?.partitions.get(LOG.topic, 0)
+        self.simulation.node(node)?.broker()?.replicas.partitions.get(LOG.topic, 0)
     }
 
     fn has_quarantined_log(&self, node: NodeId) -> bool {

@@ -195,7 +195,7 @@ impl Simulation {
 
     /// What `chronik disk list` shows. Empty while the node does not serve.
     pub(crate) fn disk_reports(&self, node: NodeId) -> Vec<DiskReport> {
-        self.node(node).and_then(|node| node.broker()).map(|broker| broker.disks.report()).unwrap_or_default()
+        self.node(node).and_then(|node| node.broker()).map(|broker| broker.replicas.disks.report()).unwrap_or_default()
     }
 
     /// The mount points of a node's present process.

@@ -35,7 +35,7 @@ impl Simulation {
         order: impl AsyncFnOnce(Arc<Disks>) -> T + 'static,
     ) -> Option<T> {
         let node = self.node(id)?;
-        let disks = node.broker()?.disks.clone();
+        let disks = node.broker()?.replicas.disks.clone();
         let (answer, result) = oneshot::channel();
         self.sim.spawn(node.context.process, async move {
             let _nobody_may_wait = answer.send(order(disks).await);
@@ -176,12 +176,12 @@ impl Simulation {
         for node in self.running().into_iter().filter(|_| self.scenario.node.several_disks.is_on) {
             let Some(broker) = node.broker() else { continue };
             let id = node.context.node;
-            let reports = broker.disks.report();
+            let reports = broker.replicas.disks.report();
             for disk in &reports {
                 let points = self.mount_points(id).into_iter().enumerate();
                 let mut lost = points.filter(|(index, point)| path_of(*index) == disk.path && point.content().is_lost);
                 let is_offline = !matches!(disk.state, DiskState::Online | DiskState::Unused);
-                let disks = broker.disks.clone();
+                let disks = broker.replicas.disks.clone();
                 let path = disk.path.clone();
                 if let Some((_, point)) = lost.next().filter(|_| is_offline) {
                     self.record_order("lost disk replaced after the faults", id, &path);

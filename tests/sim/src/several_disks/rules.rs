@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 impl Simulation {
     /// Whether no fault of a further disk concerns this replica.
     pub(crate) fn has_working_disk(&self, node: NodeId, log: LogId) -> bool {
-        let path = self.node(node).and_then(|node| node.broker()).map(|broker| broker.disks.path_of(log));
+        let path = self.node(node).and_then(|node| node.broker()).map(|broker| broker.replicas.disks.path_of(log));
         let is_concerned = |index: usize, point: &MountPoint| {
             let content = point.content();
             // A crash during a move leaves a replica that needs both its disks.
@@ -26,7 +26,7 @@ impl Simulation {
     /// In the end all disks are online, drains and moves are complete, and each log is on one disk.
     pub(crate) fn unsettled_disk(&self, node: NodeId) -> Option<String> {
         let broker = self.node(node).filter(|_| self.scenario.node.several_disks.is_on)?.broker()?;
-        let reports = broker.disks.report();
+        let reports = broker.replicas.disks.report();
         // Topics may still have copies in their second storage engines. Orders for them wait.
         let has_engine_moves = self.scenario.node.moves;
         for disk in &reports {
@@ -37,10 +37,10 @@ impl Simulation {
                 return Some(format!("n{node} has the disk {disk:?}"));
             }
         }
-        if let Some(unfinished) = broker.disks.moves().iter().find(|it| it.is_running || !has_engine_moves) {
+        if let Some(unfinished) = broker.replicas.disks.moves().iter().find(|it| it.is_running || !has_engine_moves) {
             return Some(format!("n{node} has not finished {unfinished:?}"));
         }
-        if let Some(log) = broker.disks.awaiting_refill().first() {
+        if let Some(log) = broker.replicas.disks.awaiting_refill().first() {
             return Some(format!("n{node} has not filled {log} again"));
         }
         let mut logs = BTreeSet::new();

@@ -91,7 +91,7 @@ impl Script {
     }
 
     fn path_of(&self, log: LogId) -> Option<String> {
-        Some(self.simulation.node(NODE)?.broker()?.disks.path_of(log))
+        Some(self.simulation.node(NODE)?.broker()?.replicas.disks.path_of(log))
     }
 
     /// The number of the node's own, mounted disks that have the log.

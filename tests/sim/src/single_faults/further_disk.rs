@@ -31,7 +31,8 @@ impl Run {
     pub(super) async fn drain_data_directories(&self, is_draining: bool) -> Result<(), Violation> {
         for node in self.replicas.into_iter().filter(|_| self.case.file.disk != OnDisk::Only) {
             let is_set = self.simulation.set_draining(node, Disks::DATA_DIR, is_draining).await;
-            let is_placed = |log| self.broker(node).is_some_and(|it| it.disks.path_of(log) == path_of(FURTHER));
+            let is_placed =
+                |log| self.broker(node).is_some_and(|it| it.replicas.disks.path_of(log) == path_of(FURTHER));
             if !is_set || !self.all_logs().into_iter().all(is_placed) {
                 return violation(PREPARED, format!("n{node} has {:?}", self.simulation.disk_reports(node)));
             }

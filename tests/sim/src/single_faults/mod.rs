@@ -231,7 +231,7 @@ impl Run {
     fn is_replicated(&self, nodes: &[NodeId]) -> bool {
         self.all_logs().into_iter().all(|log| {
             let Some(state) = self.state(log) else { return false };
-            let status = |node| Some(self.broker(node)?.partitions.get(log.topic, log.partition)?.status());
+            let status = |node| Some(self.broker(node)?.replicas.partitions.get(log.topic, log.partition)?.status());
             let Some(leader) = state.leader.and_then(status) else { return false };
             nodes.iter().all(|node| {
                 let ends = status(*node).map(|it| [it.log_end, it.high_watermark, it.last_stable_offset]);

@@ -39,7 +39,7 @@ fn problems_of(broker: &Broker) -> Vec<Problem> {
             .as_ref()
             .map(|cluster| cluster.controller_client.demotion_reasons())
             .unwrap_or_default(),
-        logs: broker.partitions.facts(),
+        logs: broker.replicas.partitions.facts(),
         not_ready: None,
         quorum: None,
         nodes: Default::default(),

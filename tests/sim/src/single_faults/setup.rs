@@ -222,7 +222,7 @@ impl Run {
 
     pub(super) fn begin_segments(&self) {
         for broker in self.replicas.iter().filter_map(|node| self.broker(*node)) {
-            for partition in broker.partitions.all() {
+            for partition in broker.replicas.partitions.all() {
                 partition.log().segmented().into_iter().for_each(|log| log.roll());
             }
         }
@@ -233,7 +233,7 @@ impl Run {
             let Some(broker) = node.broker() else { continue };
             let (saved, is_saved) = tokio::sync::oneshot::channel::<()>();
             self.simulation.sim.spawn(node.context.process, async move {
-                for partition in broker.partitions.all() {
+                for partition in broker.replicas.partitions.all() {
                     let _may_get_the_fault = partition.save_checkpoint().await;
                 }
                 drop(saved);

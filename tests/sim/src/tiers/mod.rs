@@ -162,7 +162,7 @@ impl Simulation {
 
     /// Describes a sealed segment that is not uploaded.
     pub(crate) fn uploads_lack(&self) -> Option<String> {
-        let samples = self.running().into_iter().filter_map(|node| Some(node.broker()?.remote.sample()));
+        let samples = self.running().into_iter().filter_map(|node| Some(node.broker()?.replicas.remote.sample()));
         samples
             .flat_map(|sample| sample.partitions)
             .find(|it| it.lag_segments > 0)

@@ -158,7 +158,7 @@ impl Simulation {
     /// Describes a node that keeps records for the store, or from it.
     pub(super) fn stream_in_memory(&self) -> Option<String> {
         self.running().into_iter().find_map(|node| {
-            let bytes = node.broker()?.remote.sample().stream?.memory_bytes;
+            let bytes = node.broker()?.replicas.remote.sample().stream?.memory_bytes;
             (bytes > 0).then(|| format!("n{} keeps {bytes} bytes", node.context.node))
         })
     }

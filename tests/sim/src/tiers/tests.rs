@@ -76,7 +76,7 @@ fn the_first_sweeps_of_the_partitions_are_spread_over_their_interval() {
         enable_tier(simulation.clone()).await;
         let listings = || -> u64 {
             let brokers = simulation.running().into_iter().filter_map(|node| node.broker());
-            let requests = brokers.flat_map(|broker| broker.remote.sample().requests);
+            let requests = brokers.flat_map(|broker| broker.replicas.remote.sample().requests);
             requests.filter(|it| it.operation == "list").map(|it| it.requests).sum()
         };
         let mut each_second = Vec::new();

@@ -193,7 +193,7 @@ fn effects(broker: &Broker, person: &Person, acls: &BTreeSet<Acl>, change: fn(&m
     let principal = &person.identity.principal;
     let own = after.authorized(Client::new(principal, person.peer.ip()), Resource::Cluster, without);
     let mut warnings = Vec::new();
-    if broker.authorizer.uses_acls() && !own.contains(Operation::Alter) && !is_super_user(broker, principal) {
+    if broker.security.authorizer.uses_acls() && !own.contains(Operation::Alter) && !is_super_user(broker, principal) {
         warnings.push(
             "You lock yourself out: you lose the right Alter on the cluster, so you cannot undo this. Only another \
              administrator can."

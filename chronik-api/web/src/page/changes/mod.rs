@@ -33,6 +33,7 @@ use crate::http::{self, Answer, Response, refuse};
 use chronik_config::Config;
 use chronik_kafka::audited::request_event;
 use chronik_kafka::broker::Broker;
+use chronik_kafka::broker::BrokerSecurity;
 use chronik_kafka::context::RequestContext;
 use chronik_node::cluster::StartOptions;
 use chronik_runtime::audit::{Action, ActionResult, Kind, Outcome};
@@ -204,7 +205,7 @@ impl Page {
         let job = move |work: &mut Work| {
             let result = work.change(request.typed_name, |work| change.apply(work));
             let failure = result.as_ref().err().map(|error| (error, change.audited_error(error)));
-            record(&work.broker, &context, kind.name, change.resource(), change.target(), failure);
+            record(&work.broker.security, &context, kind.name, change.resource(), change.target(), failure);
             result
         };
         let done = self.work(broker, asker, Use::Change, job).await;
@@ -226,7 +227,7 @@ impl Page {
         result: Result<(), &Error>,
     ) {
         let failure = result.err().map(|error| (error, error.to_string()));
-        record(broker, &self.context_of(asker, route), action, resource, target, failure);
+        record(&broker.security, &self.context_of(asker, route), action, resource, target, failure);
     }
 
     fn context_of(&self, asker: Asker<'_>, route: &'static str) -> RequestContext {
@@ -247,7 +248,7 @@ fn find_kind(name: &str) -> Result<&'static ChangeKind, Error> {
 
 /// A `failure` has the text that the log may contain.
 fn record(
-    broker: &Broker,
+    security: &BrokerSecurity,
     context: &RequestContext,
     name: &'static str,
     resource: (&'static str, String),
@@ -255,7 +256,7 @@ fn record(
     failure: Option<(&Error, String)>,
 ) {
     let outcome = Outcome::of(!matches!(failure, Some((Error::Denied(_), _))));
-    if !broker.audit.wants(Kind::Other, outcome) {
+    if !security.audit.wants(Kind::Other, outcome) {
         return;
     }
     let result = match failure {
@@ -264,7 +265,7 @@ fn record(
         Some((_, why)) => ActionResult::Failed(why),
     };
     let event = request_event(context, Some(resource), outcome, None);
-    broker.audit.record_action(event, Action { name, target, result });
+    security.audit.record_action(event, Action { name, target, result });
 }
 
 #[cfg(test)]

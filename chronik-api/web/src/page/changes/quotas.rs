@@ -92,7 +92,7 @@ impl Change for SetQuotas {
 
     fn preview(&self, work: &mut Work) -> Result<Value, Error> {
         let person = work.require_on_cluster(Operation::AlterConfigs)?;
-        let sees_users = person.allows(&work.broker, Operation::Describe, Resource::Cluster);
+        let sees_users = person.allows(&work.broker.security, Operation::Describe, Resource::Cluster);
         let plan = resolve(work, Plan { who: entity(&self.who)?, values: Vec::new() })?;
         let doubt = plan.doubt(&Users::of(&work.broker.metadata.image())).filter(|_| sees_users);
         Ok(json!({ "warnings": doubt.as_slice() }))

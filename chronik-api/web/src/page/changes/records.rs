@@ -70,7 +70,7 @@ impl WriteRecord {
         let image = work.broker.metadata.image();
         // An error names the context, which would tell of a topic that the person may not see.
         let topic = Resource::Topic(&self.topic);
-        if work.person.as_ref().is_some_and(|person| !person.allows(&work.broker, Operation::Write, topic)) {
+        if work.person.as_ref().is_some_and(|person| !person.allows(&work.broker.security, Operation::Write, topic)) {
             return Err(Error::Denied(format!("You lack the right Write on topic {}.", self.topic)));
         }
         let mut registry = Blocking::new(Registry::of(&work.broker, work.asker()));

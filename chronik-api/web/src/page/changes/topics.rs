@@ -32,7 +32,11 @@ fn same_topic(client: &mut Client, name: &str, seen: &str) -> Result<Uuid, Error
 /// For how long a topic can be restored after its deletion. `None` if the person may not read its configuration.
 fn undo_ms(work: &Work, name: &str) -> Option<i64> {
     let resource = Resource::Topic(name);
-    if work.person.as_ref().is_some_and(|person| !person.allows(&work.broker, Operation::DescribeConfigs, resource)) {
+    if work
+        .person
+        .as_ref()
+        .is_some_and(|person| !person.allows(&work.broker.security, Operation::DescribeConfigs, resource))
+    {
         return None;
     }
     let image = work.broker.metadata.image();

@@ -3,7 +3,7 @@
 use super::*;
 use chronik_config::{Config, Millis, Rebalance};
 use chronik_replicas::engines::disks::{Directory, Folder, IDENTITY_FILE, Setup};
-use chronik_replicas::engines::state_files::StateFiles;
+use chronik_replicas::engines::state_files::StateFileStore;
 use chronik_replicas::partitions::disks::{DiskReport, Disks};
 use chronik_replicas::partitions::table::reopening;
 use chronik_runtime::{TaskHandle, lock};
@@ -144,7 +144,7 @@ impl Folder for Logs {
 /// counts. Writes wait while the directory has a file named `hangs`, and create the file `waits`.
 struct StateFileFolder(PathBuf, Arc<Failures>);
 
-impl StateFiles for StateFileFolder {
+impl StateFileStore for StateFileFolder {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         fs::read(self.0.join(name))
     }
@@ -208,11 +208,11 @@ impl Cluster {
         };
         let mounts = Vec::from_iter(disks.iter().filter(|disk| **disk != "data").map(mount).map(Arc::new));
         let mut engines = Engines::only("segment", engine(config.node.data_dir.join("logs"), &self.failures)?);
-        engines.state_files = Some(Arc::new(StateFileFolder(config.node.data_dir.clone(), self.failures.clone())));
+        engines.state_files.keep_in(Arc::new(StateFileFolder(config.node.data_dir.clone(), self.failures.clone())));
         if Path::new(&self.path("cold")).exists() {
             let cold = self.engine("cold");
             engines.set_found("cold", cold.list().await.expect("listed"));
-            engines.add("cold", "cold".into(), cold);
+            engines.registry.add("cold", "cold".into(), cold);
         }
         engines.set_disks(Setup {
             data_dir: self.path("data"),
@@ -228,9 +228,9 @@ impl Cluster {
             return Err(why.to_string());
         }
         let lost = replicas.open_without_role(&self.image).await;
-        let was_clean = engines.were_disks_clean();
+        let was_clean = engines.disks.were_clean();
         self.register(ME);
-        engines.doubts_are_reported();
+        engines.disks.doubts_are_reported();
         replicas.begin(&Arc::new(self.image.clone())).await;
         let reopening = table.runtime().spawn_abortable(reopening::run(table.clone(), None));
         Ok(Node { replicas, disks: Disks::new(&config, table), mounts, lost, was_clean, reopening })

@@ -64,7 +64,9 @@ async fn a_promoted_former_log_stays_only_if_it_leads() {
         assert!(node.disks.without_leader(&cluster.path("b"), true, &cluster.image).is_empty(), "the disk is online");
         node.disks.promote(LOG, Offset::ZERO).await.expect("promoted");
         assert_eq!(node.end(), Some(Offset(1)));
-        assert!(node.replicas.partitions.engines().disk_state().is_some_and(|state| !state.refills.contains_key(&LOG)));
+        assert!(
+            node.replicas.partitions.engines().disks.state().is_some_and(|state| !state.refills.contains_key(&LOG))
+        );
 
         cluster.set_state(&node, &[2, 1], &[leader]).await;
         node.disks.work().await;

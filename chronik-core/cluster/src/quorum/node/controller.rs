@@ -24,7 +24,6 @@ use chronik_replicas::metadata::ProposeError;
 use chronik_replicas::metadata::writer::{Command, DecisionProposal, Outcome, Proposal};
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
-use std::time::Duration;
 use tokio::sync::oneshot;
 
 /// Proposals that are combined into one entry.
@@ -91,9 +90,10 @@ impl Node {
         }
         if role.is_leader && role.applied_own_term && self.controller.is_none() {
             // If the previous leader was heard from until now, it has handed over leadership or lost an election.
-            let silence = |former| self.heard.get(&former).map_or(Duration::MAX, |heard| now.0.saturating_sub(heard.0));
             let former = self.last_leader.filter(|former| *former != self.raft.own().node());
-            let silent = former.map(|node| (node, silence(node))).filter(|(_, silence)| *silence > self.session / 2);
+            let silent = former
+                .map(|node| (node, self.peers.silence(node, now)))
+                .filter(|(_, silence)| *silence > self.settings.session / 2);
             let why = match (former, silent) {
                 (_, Some((former, _))) => format!("node {former} was, and does not answer"),
                 (Some(former), None) => {
@@ -116,9 +116,9 @@ impl Node {
                 hands_over: !demotion_reasons.is_empty(),
                 waiting: VecDeque::new(),
                 commits: QueuedCommits::default(),
-                liveness: Liveness::new(now, self.session, &self.image, silent, demotion_reasons.clone()),
-                leader_return: LeaderReturn::new(self.leader_return_delay),
-                comparisons: Comparisons::new(self.log_comparison_timeout),
+                liveness: Liveness::new(now, self.settings.session, &self.image, silent, demotion_reasons.clone()),
+                leader_return: LeaderReturn::new(self.settings.leader_return_delay),
+                comparisons: Comparisons::new(self.settings.log_comparison_timeout),
                 has_resigned: false,
                 has_deferred: false,
                 moves: MoveRounds::default(),
@@ -166,8 +166,8 @@ impl Node {
         let Some(state) = &mut self.controller else { return Ok(()) };
         if state.image.cluster_id().is_empty() || state.image.metadata_version() == 0 {
             let first = FirstStart { cluster_id: self.runtime.identity() };
-            let level = self.first_level;
-            let user = self.first_user.clone().map(|user| (self.runtime.cluster_secret(), user));
+            let level = self.settings.first_level;
+            let user = self.settings.first_user.clone().map(|user| (self.runtime.cluster_secret(), user));
             self.propose_internal("the cluster's first records", move |image| {
                 let records = controller::bootstrap_at(image, first, level);
                 match &user {

@@ -95,7 +95,7 @@ impl Node {
         let Some((node, address)) = body.split_first_chunk() else { return };
         let (node, address) = (NodeId(i32::from_be_bytes(*node)), String::from_utf8_lossy(address).into_owned());
         let is_new = node != self.raft.own().node() && self.configured.iter().all(|peer| peer.node != node);
-        if self.joining && is_new && Endpoint::parse(node, &address).is_some() {
+        if self.join.is_joining && is_new && Endpoint::parse(node, &address).is_some() {
             tracing::info!(
                 node = node.0,
                 address,
@@ -126,7 +126,7 @@ impl Node {
             leads_since: state.since,
             answers: self.address_probes.answers(now, requested.member.id()),
             only_copies: controller::only_copies(&state.image, node),
-            replace_after: self.replace_after,
+            replace_after: self.settings.replace_after,
         };
         match join(&requested, &known) {
             JoinNext::Member => Ok(()),
@@ -179,7 +179,7 @@ impl Node {
 
     /// Gives up the controller's role while the metadata log cannot be written, and informs the heartbeats.
     pub(super) fn hand_over_if_unwritable(&mut self) {
-        let unwritable = self.disk.unwritable().or(self.hanging_metadata());
+        let unwritable = self.persister.disk.unwritable().or(self.hanging_metadata());
         let before = std::mem::replace(&mut *lock(&self.controller_client.unwritable), unwritable);
         if unwritable.is_none() {
             return;

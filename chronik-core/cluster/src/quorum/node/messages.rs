@@ -18,7 +18,7 @@ impl Node {
             Event::Unreachable { peer } => {
                 self.controller_client.session_lost(peer);
                 self.raft.handle(now, Input::Unreachable { node: peer });
-                if self.lost.add(now, peer) {
+                if self.peers.lost.add(now, peer) {
                     self.publish();
                 }
             }
@@ -28,12 +28,12 @@ impl Node {
                     state.process_exited(now, peer);
                 }
                 // If it was the controller, its successor does not wait for its heartbeats.
-                self.heard.remove(&peer);
+                self.peers.record_exit(peer);
                 self.raft.handle(now, Input::Gone { node: peer });
             }
             Event::Gone { .. } => {}
             Event::Message { from, message } => {
-                self.heard.insert(from, now);
+                self.peers.record_message(from, now);
                 match message {
                     Message::Raft(message) => self.receive(from, Input::Message { from, message }),
                     Message::Ask { number, body } => self.handle_request(from, number, body),
@@ -105,13 +105,9 @@ impl Node {
             ASK_VITALS => self.handle_health_sample_answer(from, number, &body),
             ASK_TO_JOIN if body.first() == Some(&ASK_THE_LEADER) => self.handle_leader_address(&body[1..]),
             // Earlier releases may refuse without a reason.
-            ASK_TO_JOIN if self.joining && body.len() > 1 => {
+            ASK_TO_JOIN if self.join.is_joining && body.len() > 1 => {
                 let why = String::from_utf8_lossy(&body[1..]).chars().filter(|c| !c.is_control()).collect();
-                if self.refusal.as_ref() != Some(&why) {
-                    tracing::error!("this node may not join the cluster: {why}");
-                }
-                self.refusal = Some(why);
-                self.lacks_only_copy = body[0] == HAS_ONLY_COPY;
+                self.join.record_refusal(why, body[0] == HAS_ONLY_COPY);
             }
             _ => {}
         }

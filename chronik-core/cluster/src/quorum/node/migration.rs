@@ -73,7 +73,7 @@ impl Node {
                 );
                 self.raft.handle(now, Input::TransferLeader { to });
             }
-        } else if (are_all_up || *clear_since + self.session <= now)
+        } else if (are_all_up || *clear_since + self.settings.session <= now)
             && let Some(mut batch) = self.new_batch()
         {
             // A member that has been absent for a session counts as stopped. The next round repeats an entry that fails.

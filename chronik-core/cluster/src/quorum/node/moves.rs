@@ -67,7 +67,7 @@ impl Node {
             return;
         }
         state.moves.not_before = now + ROUND_EVERY;
-        let Decision { records, reply } = controller::plan_moves(&state.image, &self.coordinator_replicas);
+        let Decision { records, reply } = controller::plan_moves(&state.image, &self.settings.coordinator_replicas);
         if !records.is_empty() {
             state.moves.log(reply);
             return self.propose_internal("moves of replicas", |_| Decision::new(records, ()));

@@ -75,7 +75,7 @@ impl OutlierDetector {
 impl Node {
     pub(super) fn detect_outlier(&mut self) {
         let (now, voters) = (self.now(), self.member_nodes(true));
-        self.excuse_pause(now);
+        self.peers.excuse_pause(self.outlier.pauses.missed(now, LOOK_GAP_MAX), now);
         self.compare_clocks(now, &voters);
         self.compare_storage();
         if self.outlier.ask_at <= now || self.serving.clocks() == Reading::UNKNOWN {
@@ -85,14 +85,6 @@ impl Node {
                 let (number, body) = (now.0.as_millis() as u64, vec![ASK_VITALS, tests.into()].into());
                 self.transport.send(node, Message::Ask { number, body });
             }
-        }
-    }
-
-    /// The time in which this process did not run is no silence of the other nodes.
-    fn excuse_pause(&mut self, now: Monotonic) {
-        let missed = self.outlier.pauses.missed(now, LOOK_GAP_MAX);
-        for since in self.heard.values_mut().chain(&mut self.silent_since) {
-            *since = now.min(*since + missed);
         }
     }
 
@@ -143,8 +135,8 @@ impl Node {
             lock(&self.outlier.tests).running_since.filter(|_| is_on).map(|it| Monotonic((it.0 + now.0) / 2));
         let own = [self.writes_metadata_since(), testing_since].into_iter().flatten().map(|it| Wait::of_disk(it..now));
         // Writes also wait for space, and while they are retried.
-        let is_explained =
-            client.own_demotion_reasons.has(|it| it == DemotionReason::NoSpace) || self.disk.unwritable().is_some();
+        let is_explained = client.own_demotion_reasons.has(|it| it == DemotionReason::NoSpace)
+            || self.persister.disk.unwritable().is_some();
         let wait = own.chain(lock(&client.storage_wait).clone()).max_by_key(Wait::length).filter(|_| !is_explained);
         let mut peers = self.member_nodes(false);
         peers.retain(|node| self.is_connected_to(*node));
@@ -169,7 +161,7 @@ impl Node {
             return;
         }
         (state.running_since, state.next_at) = (Some(began), began + ASK_EVERY);
-        let (disk, tests, runtime) = (self.disk.clone(), self.outlier.tests.clone(), self.runtime.clone());
+        let (disk, tests, runtime) = (self.persister.disk.clone(), self.outlier.tests.clone(), self.runtime.clone());
         self.runtime.spawn(async move {
             let ended = disk.test().await.ok().map(|()| runtime.monotonic());
             let mut tests = lock(&tests);

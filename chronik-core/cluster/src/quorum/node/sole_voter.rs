@@ -20,7 +20,7 @@ impl Node {
         let membership = self.raft.membership();
         if membership.configuration.sole_voter() != Some(self.raft.own().id()) {
             self.awaits_voters = false;
-            let disk = self.disk.clone();
+            let disk = self.persister.disk.clone();
             return self.runtime.spawn(async move {
                 if let Err(why) = disk.end_awaiting_voters().await {
                     // The next process finds the other voters, too, and writes it.

@@ -10,13 +10,13 @@ use std::collections::BTreeSet;
 
 /// Whether each fetch has an event for each topic of its session, so that idle partitions must be read as well.
 pub(super) fn needs_all_partitions(call: &Call) -> bool {
-    call.broker.audit.wants(Kind::Records, Outcome::of(true))
+    call.broker.security.audit.wants(Kind::Records, Outcome::of(true))
 }
 
 /// Records one event for each topic, however many of its partitions were read, and however often. `codes` are the results
 /// of the partitions.
 pub(super) fn record<'a>(call: &Call, codes: impl Iterator<Item = (&'a Target, ErrorCode)>) {
-    let log = &*call.broker.audit;
+    let log = &*call.broker.security.audit;
     let mut recorded = BTreeSet::new();
     for (target, code) in codes {
         let is_allowed = code != ErrorCode::TOPIC_AUTHORIZATION_FAILED;

@@ -71,7 +71,7 @@ pub(super) async fn skip(
         drop(chunk);
         yield_now().await;
         let Some(read) = reading::read_for(call, partition, rest, read_committed).await? else {
-            partition.record_uploaded_gap(range.from..rest.from);
+            partition.tier.record_uploaded_gap(range.from..rest.from);
             return Ok(Found::Downloading);
         };
         (chunk, aborted) = read;

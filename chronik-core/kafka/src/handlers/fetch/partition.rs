@@ -76,7 +76,7 @@ pub(super) fn examine(
     }
     resolve::check_leader_epoch(target.wanted.current_leader_epoch, status.epoch.0)?;
     let from = Offset(target.wanted.fetch_offset);
-    if !status.leads && from > status.log_end && partition.tier().is_some_and(|tier| from <= tier.floor()) {
+    if !status.leads && from > status.log_end && partition.tier.pointer().is_some_and(|tier| from <= tier.floor()) {
         // The record exists, and the log is about to begin again after it.
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
@@ -98,9 +98,9 @@ pub(super) fn examine(
     } else if requested.0 >= 0 {
         let mut end = partition.with_epochs(|epochs, log_end| epochs.end_for_client(requested, log_end));
         // An epoch that is older than the local log seems to end at its start, but may end among the uploaded records.
-        if partition.tier().is_some() && end.is_some_and(|(_, end)| end <= partition.log_state().start) {
+        if partition.tier.pointer().is_some() && end.is_some_and(|(_, end)| end <= partition.log_state().start) {
             let (local, log_end) = partition.with_epochs(|epochs, log_end| (epochs.clone(), log_end));
-            let Some(epochs) = reading::with_uploaded_epochs(&call.broker, partition, requested, local) else {
+            let Some(epochs) = reading::with_uploaded_epochs(&call.broker.replicas, partition, requested, local) else {
                 return Ok(Examined::Done(Outcome { is_downloading: true, ..outcome }));
             };
             end = epochs.end_for_client(requested, log_end);
@@ -137,7 +137,7 @@ pub(super) fn examine(
         let leader = if status.leads { None } else { leader_if_behind(call, partition) };
         return Ok(Examined::Done(Outcome { is_idle: true, leader, ..outcome }));
     }
-    let from = match partition.end_of_uploaded_gap(from) {
+    let from = match partition.tier.end_of_uploaded_gap(from) {
         Some(end) if end < upto && !parameters.wants_empty_batches => end,
         _ => from,
     };

@@ -185,7 +185,7 @@ impl<'a> Queue<'a> {
         }
         let aborted =
             if parameters.read_committed { partition.aborted_of_read(range.from, next).ok()? } else { Vec::new() };
-        (partition.source(range.from) == Source::Local).then_some((records, next, aborted))
+        (partition.tier.source(range.from) == Source::Local).then_some((records, next, aborted))
     }
 
     /// Whether the batches can be sent as they are. Otherwise [`gaps`] removes the empty ones.

@@ -10,7 +10,7 @@
 use super::partition::{self, Examined};
 use super::queue::Queue;
 use super::{Outcome, Parameters, audited, replicas};
-use crate::fetch_sessions::{Fetch, InSession, PartitionResult, Partitions, Target, View};
+use crate::fetch_sessions::{InSession, PartitionResult, Partitions, Target, View};
 use crate::handler::Call;
 use chronik_proto_kafka::Records;
 use chronik_replicas::partitions::Partition;
@@ -81,7 +81,7 @@ impl Reads {
             if broker.runtime.monotonic() >= deadline {
                 return reads;
             }
-            if !broker.partitions.may_fetches_wait() {
+            if !broker.replicas.partitions.may_fetches_wait() {
                 reads.drop_empty_batches();
                 return reads;
             }
@@ -204,8 +204,7 @@ impl Reads {
 
     /// Ends a fetch whose response has no partitions. Returns its session id.
     pub(crate) fn finish_empty(self, call: &Call) -> i32 {
-        let fetch = |own: InSession| Fetch { session_id: own.id, incremental: own.incremental, targets: Vec::new() };
-        self.session.map_or(0, |own| call.broker.sessions.finish_empty(&fetch(own)))
+        self.session.map_or(0, |own| call.broker.sessions.finish_empty(&own))
     }
 
     /// Stores the results in the session. Returns its id, and the results that the response must contain.

@@ -23,7 +23,7 @@ pub(super) const FOLLOWERS_SERVE_SINCE: i16 = 11;
 
 /// Whether this node may lack changes of leaders and in-sync sets.
 pub(super) fn has_lost_controller(call: &Call) -> bool {
-    call.broker.partitions.totals().has_lost_controller.load(Ordering::Acquire)
+    call.broker.replicas.partitions.totals().has_lost_controller.load(Ordering::Acquire)
 }
 
 /// The replica to read from instead of this leader, if this broker is in another rack: it must be in the consumer's rack, in

@@ -17,8 +17,8 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// The leader epoch of an uploaded record, if it is known without waiting for the store. Clients do not need it.
 pub(super) fn epoch_at(call: &Call, partition: &Arc<Partition>, offset: Offset) -> Option<LeaderEpoch> {
-    let Source::Remote(head) = partition.source(offset) else { return None };
-    call.broker.remote.reads.try_manifest(partition, &head).ok()??.epochs.at(offset)
+    let Source::Remote(head) = partition.tier.source(offset) else { return None };
+    call.broker.replicas.remote.reads.try_manifest(partition, &head).ok()??.epochs.at(offset)
 }
 
 /// Like [`super::by_time`], in both tiers.
@@ -32,11 +32,11 @@ pub(super) async fn by_time(
     let (broker, mut from) = (&call.broker, Offset::ZERO);
     loop {
         from = from.max(partition.status().log_start);
-        from = match partition.source(from) {
+        from = match partition.tier.source(from) {
             _ if from >= upto => return Ok(None),
             Source::NotYet => return Err(ErrorCode::LEADER_NOT_AVAILABLE),
             Source::Local => match super::by_time(call, partition, upto, time).await {
-                found if partition.source(from) == Source::Local => return found,
+                found if partition.tier.source(from) == Source::Local => return found,
                 // The search may have missed records that were trimmed meanwhile.
                 _ => from,
             },
@@ -49,7 +49,7 @@ pub(super) async fn by_time(
                     let (chunk, _) = batches.read(range);
                     (first_in(inflated_max, &chunk, from, time), chunk.next_offset)
                 };
-                let search = broker.remote.reads.search(partition.id(), head, from, Some(time), look);
+                let search = broker.replicas.remote.reads.search(partition.id(), head, from, Some(time), look);
                 let search = broker.runtime.timeout_at(deadline, search).await.or(Err(ErrorCode::REQUEST_TIMED_OUT))?;
                 match search.or(Err(ErrorCode::KAFKA_STORAGE_ERROR))? {
                     None => head.end,

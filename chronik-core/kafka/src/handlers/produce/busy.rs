@@ -111,7 +111,7 @@ pub(crate) async fn append_and_write(
             return Some(Err(late));
         }
         // The node may have become impaired during the wait.
-        if partition.is_released() {
+        if partition.listed.is_released() {
             return Some(Err(refused(broker, partition, batch.header(), PartitionError::released())));
         }
         let outcome = try_append(broker, partition, &AckSampleSlot::default(), batch, options, now);
@@ -119,10 +119,10 @@ pub(crate) async fn append_and_write(
         outcome
     };
     let engine = || {
-        let log = broker.partitions.engines().paired_log(partition.id());
+        let log = broker.replicas.partitions.engines().paired_log(partition.id());
         log.map(|log| log.serving().engine).unwrap_or_default()
     };
-    match wait.repeat(&broker.runtime, &broker.hung_engines, engine, attempt).await {
+    match wait.repeat(&broker.runtime, &broker.replicas.hung_engines, engine, attempt).await {
         Some(outcome) => outcome,
         None => Err(refused(broker, partition, batch.header(), AppendError::Log(Refused::Busy).into())),
     }

@@ -165,7 +165,7 @@ impl Transaction {
         let Some((_, first)) = unconfirmed.first() else { return };
         let partitions = unconfirmed.iter().map(|(_, waiting)| waiting.partition.clone()).collect();
         let asked = self.asked(first.producer(), partitions);
-        let outcomes = call.broker.transactions.adder().confirm(&asked).await;
+        let outcomes = call.broker.coordinators.transactions.adder().confirm(&asked).await;
         let wait = self.busy_wait(call);
         for ((slot, mut waiting), outcome) in unconfirmed.into_iter().zip(outcomes) {
             let verified = waiting.permit.conclude(outcome);
@@ -175,7 +175,8 @@ impl Transaction {
 
     async fn append_alone(&self, slot: &mut Slot, mut waiting: Waiting, acks: Acks, call: &Call) {
         let (producer, partition) = (waiting.producer(), &waiting.partition);
-        let confirm = || call.broker.transactions.adder().confirm_one(self.asked(producer, vec![partition.clone()]));
+        let confirm =
+            || call.broker.coordinators.transactions.adder().confirm_one(self.asked(producer, vec![partition.clone()]));
         let verified = waiting.permit.ready(confirm).await;
         *slot = self.append(waiting, verified, acks, self.busy_wait(call), call).await;
     }

@@ -87,7 +87,7 @@ impl TestBroker {
         let audit = Arc::<Recorder>::default();
         let engines = Arc::new(engines);
         let options = Options::new(NodeId(config.node.id), cluster_defaults(&config, &engines));
-        let metadata = MetadataLog::open(engines.for_metadata().clone(), options, runtime.clone()).await;
+        let metadata = MetadataLog::open(engines.registry.for_metadata().clone(), options, runtime.clone()).await;
         let metadata = metadata.expect("the log opens");
         metadata.register(None, Vec::new(), true, Vec::new()).await.expect("registered");
         let begun = start::begin(start::Parts {

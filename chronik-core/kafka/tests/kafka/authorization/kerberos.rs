@@ -73,7 +73,7 @@ fn kerberos() -> (Kerberos, mpsc::Sender<()>) {
 async fn start() -> (TestBroker, mpsc::Sender<()>) {
     let broker = TestBroker::start(false).await;
     let (kerberos, gate) = kerberos();
-    broker.broker.authentication.accept_tickets([("kafka".to_owned(), kerberos)].into());
+    broker.broker.security.authentication.accept_tickets([("kafka".to_owned(), kerberos)].into());
     broker.take_events();
     (broker, gate)
 }
@@ -277,7 +277,7 @@ async fn the_wait_for_the_library_ends() {
     let (address, until) = (peer().ip(), broker.broker.runtime.monotonic());
     let mut peer = Peer { address, validator: None, kerberos: Some(&kerberos), user: String::new(), until };
     let slow = ticket("slow", ALICE);
-    let step = Exchange::Gssapi(Stage::Ticket).next(&broker.broker.authentication, &mut peer, &slow).await;
+    let step = Exchange::Gssapi(Stage::Ticket).next(&broker.broker.security.authentication, &mut peer, &slow).await;
     assert!(step.expect_err("its time is over").to_string().contains("limits.authentication_ms"));
 }
 

@@ -44,7 +44,7 @@ impl Node {
     }
 
     async fn logs(&self) -> Vec<LogId> {
-        self.engines.for_metadata().list().await.expect("listed")
+        self.engines.registry.for_metadata().list().await.expect("listed")
     }
 }
 
@@ -151,7 +151,13 @@ async fn format_1_is_read_and_other_parts_give_the_stand_in() {
         let node = Node::start(home.path()).await;
         if let Some(second) = second {
             let options = OpenOptions { mode: OpenMode::CreateNew, segment_bytes: 1 << 20 };
-            let log = node.engines.metadata.open(LogId { partition: -1, ..ID }, options).await.expect("created");
+            let log = node
+                .engines
+                .registry
+                .for_metadata()
+                .open(LogId { partition: -1, ..ID }, options)
+                .await
+                .expect("created");
             let list = Bytes::from_static(b"\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0");
             append_runs(&*log, vec!["56789".into(), second.into(), list]).await.expect("appended");
         }

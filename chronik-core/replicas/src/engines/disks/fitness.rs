@@ -4,6 +4,7 @@
 
 use super::is_shortage;
 use super::state::{Disk, State, is_among};
+use crate::engines::disks::DiskManager;
 use crate::engines::logs::{Found, Unsynced};
 use crate::engines::{Engines, LogError};
 use chronik_core::causes::with_causes;
@@ -66,22 +67,25 @@ impl State {
     }
 }
 
-impl Engines {
+impl DiskManager {
     fn with_fitness<T>(&self, number: Number, act: impl FnOnce(&mut Fitness) -> T) -> Option<T> {
-        match self.disk_state() {
+        match self.state() {
             Some(mut state) => state.disks.get_mut(&number).map(|disk| act(&mut disk.fitness)),
             None => Some(act(&mut lock(&self.only_disk))),
         }
     }
+}
 
+impl Engines {
     /// Runs a test write to the data directory, and records what it shows. It may block.
     pub fn test_data_directory(&self, reserved_bytes: u64, test: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let outcome = test();
-        self.with_fitness(DATA_DIRECTORY, |fitness| fitness.tested(!outcome.as_ref().is_err_and(is_lack_of_space)));
-        if self.disks.is_none() {
+        self.disks
+            .with_fitness(DATA_DIRECTORY, |fitness| fitness.tested(!outcome.as_ref().is_err_and(is_lack_of_space)));
+        if self.disks.set.is_none() {
             let device = self.device(BUILT_IN);
-            let free_inodes = self.metadata.free_inodes();
-            lock(&self.only_disk).measured(device, reserved_bytes, free_inodes);
+            let free_inodes = self.registry.for_metadata().free_inodes();
+            lock(&self.disks.only_disk).measured(device, reserved_bytes, free_inodes);
         }
         outcome
     }
@@ -97,7 +101,7 @@ impl Engines {
         let created = self.open_with_role(location, id, options, unsynced).await;
         let Some((number, runtime)) = location.disk().zip(self.runtime.get()) else { return created };
         let now = runtime.monotonic();
-        self.with_fitness(number, |fitness| match &created {
+        self.disks.with_fitness(number, |fitness| match &created {
             Ok(_) => fitness.created(),
             Err(why) if is_caused_by_disk(why) => fitness.creation_failed(now, with_causes(why)),
             Err(_) => {}
@@ -107,24 +111,24 @@ impl Engines {
 
     /// Whether a creation that has failed in this location should be repeated at once on another disk.
     pub(super) fn has_better_disk(&self, id: LogId, failed: &LogLocation) -> bool {
-        let cordoned = self.cordoned();
-        let Some((state, number)) = self.disk_state().zip(failed.disk()) else { return false };
+        let cordoned = self.owner.cordoned();
+        let Some((state, number)) = self.disks.state().zip(failed.disk()) else { return false };
         let has_failed = |number| state.disks.get(&number).is_some_and(|disk| disk.fitness.failures() > 0);
         has_failed(number) && state.disk_for_new_log(id, &cordoned).is_some_and(|next| !has_failed(next))
     }
 
     /// What the data directory of a node without further disks knows. `None` if new topics use another engine.
     pub(crate) fn fitness_of_only_disk(&self) -> Option<Fitness> {
-        let now = self.runtime.get().filter(|_| self.default == BUILT_IN)?.monotonic();
-        let mut fitness = lock(&self.only_disk);
+        let now = self.runtime.get().filter(|_| self.registry.default_name() == BUILT_IN)?.monotonic();
+        let mut fitness = lock(&self.disks.only_disk);
         fitness.forget_old_failure(now);
         Some(fitness.clone())
     }
 
     /// Why no disk takes new replicas. `None` if one does, or if `cordoned.log.dirs` has all: the controller knows that.
     pub fn why_no_disk(&self) -> Option<String> {
-        let cordoned = self.cordoned();
-        let Some(state) = self.disk_state() else {
+        let cordoned = self.owner.cordoned();
+        let Some(state) = self.disks.state() else {
             let lack = self.fitness_of_only_disk()?.lasting_lack()?;
             return Some(format!("its disk takes no new replicas: {lack}"));
         };

@@ -7,8 +7,8 @@
 //! | [`super::IDENTITY_FILE`], on each further disk | its [`Identity`] | the same, before the counters |
 
 use super::state::State;
-use crate::engines::Engines;
-use crate::engines::state_files::{self, Content, DISK_COUNTERS, DISKS, StateFiles};
+use crate::engines::disks::DiskManager;
+use crate::engines::state_files::{self, Content, DISK_COUNTERS, DISKS, StateFileStore};
 use chronik_core::disks::identity::{Identity, Known};
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
@@ -48,7 +48,7 @@ pub(super) struct StoredCounters {
 }
 
 /// The counters that a data directory has recorded, by the ids of the disks.
-pub fn recorded_counters(state_files: &dyn StateFiles) -> io::Result<BTreeMap<String, u64>> {
+pub fn recorded_counters(state_files: &dyn StateFileStore) -> io::Result<BTreeMap<String, u64>> {
     Ok(match state_files::read::<StoredCounters>(state_files, DISK_COUNTERS)? {
         Content::Intact(stored) => stored.counters,
         Content::Missing | Content::Damaged => BTreeMap::new(),
@@ -56,7 +56,7 @@ pub fn recorded_counters(state_files: &dyn StateFiles) -> io::Result<BTreeMap<St
 }
 
 /// Whether the list in a data directory names a replica. `None` if there is no intact list.
-pub fn lists_replicas(state_files: &dyn StateFiles) -> Option<bool> {
+pub fn lists_replicas(state_files: &dyn StateFileStore) -> Option<bool> {
     let list = state_files::read::<StoredList>(state_files, DISKS).ok()?.intact()?;
     Some(list.entries().any(|(_, entry)| !entry.disks.is_empty()))
 }
@@ -255,10 +255,10 @@ impl State {
     }
 }
 
-impl Engines {
+impl DiskManager {
     /// Returns when the changes of this replica, or all changes, are durable. Waiting callers share one write.
-    pub async fn record_disks(&self, id: Option<LogId>) -> io::Result<()> {
-        let Some(disks) = &self.disks else { return Ok(()) };
+    pub async fn record(&self, id: Option<LogId>) -> io::Result<()> {
+        let Some(disks) = &self.set else { return Ok(()) };
         let is_due = |locations: &ReplicaLocations| match id {
             Some(id) => locations.awaited.get(&id).is_some_and(|change| *change > locations.recorded),
             None => locations.changes > locations.recorded,
@@ -274,7 +274,7 @@ impl Engines {
             }
             (state.stored_list(), state.locations.changes)
         };
-        self.write_state_file(DISKS, list).await?;
+        self.state_files.write(DISKS, list).await?;
         let mut state = lock(&disks.state);
         state.has_list = true;
         state.locations.recorded = changes;
@@ -285,7 +285,7 @@ impl Engines {
     /// Records the counters that the disks have stored. The state file follows the list, so it proves that there was
     /// one.
     pub(super) async fn record_counters(&self) -> io::Result<()> {
-        let Some(disks) = &self.disks else { return Ok(()) };
+        let Some(disks) = &self.set else { return Ok(()) };
         let _guard = disks.writing_counters.lock().await;
         let stored = {
             let state = lock(&disks.state);
@@ -297,7 +297,7 @@ impl Engines {
                 further.filter_map(|disk| Some((disk.known.id.clone(), disk.stored_counter.max(disk.known.counter)?)));
             StoredCounters { counters: counters.collect(), is_unclean: state.was_unclean || state.has_failed }
         };
-        self.write_state_file(DISK_COUNTERS, &stored).await?;
+        self.state_files.write(DISK_COUNTERS, &stored).await?;
         for disk in lock(&disks.state).disks.values_mut() {
             disk.known.counter = disk.known.counter.max(stored.counters.get(&disk.known.id).copied());
         }

@@ -32,7 +32,9 @@ pub(crate) use watch::is_shortage;
 
 use super::removed_files::RemovedFiles;
 use super::{Engines, LogError};
+use crate::engines::state_files::StateFiles;
 use chronik_core::copies::LogLocation;
+use chronik_core::disks::fitness::Fitness;
 use chronik_core::disks::{DATA_DIRECTORY, Number};
 use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::wal::{Usage, WalEngine};
@@ -88,6 +90,15 @@ pub struct Setup {
     pub directories: Vec<Arc<dyn Directory>>,
 }
 
+/// What a node knows of its disks, and of the disks of its replicas. It opens no log.
+pub struct DiskManager {
+    /// `None` if the node has only its data directory.
+    pub(super) set: Option<DiskSet>,
+    /// The fitness of the data directory in that case.
+    only_disk: Mutex<Fitness>,
+    state_files: Arc<StateFiles>,
+}
+
 pub(super) struct DiskSet {
     directories: Vec<Arc<dyn Directory>>,
     /// One for each directory. Held while that is visited.
@@ -110,30 +121,20 @@ pub fn engine_of(location: &str) -> &str {
     if LogLocation::named(location).disk().is_some() { BUILT_IN } else { location }
 }
 
-impl Engines {
-    /// Gives the node several disks. They need [`Self::state_files`], and are started with the replicas.
-    pub fn set_disks(&mut self, setup: Setup) {
-        self.disks = Some(DiskSet {
-            visit_locks: setup.directories.iter().map(|_| Arc::default()).collect(),
-            jobs: setup.directories.iter().map(|_| Arc::default()).collect(),
-            state: Mutex::new(State::new(&setup, self.metadata.clone())),
-            directories: setup.directories,
-            writing_list: Default::default(),
-            writing_counters: Default::default(),
-            is_awaited: Default::default(),
-            went_offline: Default::default(),
-        });
+impl DiskManager {
+    pub(super) fn new(state_files: Arc<StateFiles>) -> Self {
+        Self { set: None, only_disk: Mutex::default(), state_files }
     }
 
     /// `None` if the node has only its data directory.
-    pub fn disk_state(&self) -> Option<MutexGuard<'_, State>> {
-        self.disks.as_ref().map(|disks| lock(&disks.state))
+    pub fn state(&self) -> Option<MutexGuard<'_, State>> {
+        self.set.as_ref().map(|disks| lock(&disks.state))
     }
 
     /// The engine of a further disk. `None` if the location is something else.
-    pub(super) fn engine_of_disk(&self, location: &LogLocation) -> Option<Result<Arc<dyn WalEngine>, LogError>> {
+    pub(super) fn engine(&self, location: &LogLocation) -> Option<Result<Arc<dyn WalEngine>, LogError>> {
         let number = location.disk().filter(|number| *number != DATA_DIRECTORY)?;
-        let state = self.disk_state()?;
+        let state = self.state()?;
         let engine = state.disks.get(&number).and_then(|disk| disk.engine.clone());
         Some(engine.ok_or_else(|| LogError::DiskOffline(state.why_offline(number))))
     }
@@ -145,7 +146,7 @@ impl Engines {
         job: impl FnOnce(&dyn RemovedFiles) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let offline = || io::Error::other("the disk is offline");
-        let disks = self.disks.as_ref().ok_or_else(offline)?;
+        let disks = self.set.as_ref().ok_or_else(offline)?;
         let row = || lock(&disks.state).online().find(|disk| disk.known.number == number)?.row;
         let mut running = pin!(disks.run(row().ok_or_else(offline)?, move |it| job(&*it.removed_files()?)));
         loop {
@@ -161,7 +162,7 @@ impl Engines {
 
     /// The locations of the further disks that are online, and whether those are all.
     pub(crate) fn further_locations(&self) -> (Vec<LogLocation>, bool) {
-        let Some(state) = self.disk_state() else { return (Vec::new(), true) };
+        let Some(state) = self.state() else { return (Vec::new(), true) };
         let further = state.online().filter(|disk| disk.known.number != DATA_DIRECTORY);
         (
             further.map(|disk| LogLocation::Disk(disk.known.number)).collect(),
@@ -170,15 +171,15 @@ impl Engines {
     }
 
     /// Adds what the further disks have last reported. The device becomes the sum of all that take replicas.
-    pub(super) fn with_disks(&self, mut usage: Usage) -> Usage {
-        let Some(state) = self.disk_state() else { return usage };
+    pub(super) fn add_to(&self, mut usage: Usage, default_engine: &str) -> Usage {
+        let Some(state) = self.state() else { return usage };
         for disk in state.online().filter(|disk| disk.known.number != DATA_DIRECTORY) {
             usage.logs += disk.usage.logs;
             usage.bytes += disk.usage.bytes;
             usage.memory_bytes += disk.usage.memory_bytes;
         }
         drop(state);
-        if let Some((total, free)) = self.sum_of_disks(&self.default) {
+        if let Some((total, free)) = self.sum(default_engine) {
             usage.device_total_bytes = Some(total);
             usage.device_free_bytes = Some(free);
         }
@@ -187,30 +188,50 @@ impl Engines {
 
     /// The total and the free bytes of the disks that take replicas. Each file system counts once.
     fn devices(&self, engine: &str) -> Vec<(u64, u64)> {
-        let Some(state) = self.disk_state().filter(|_| engine == BUILT_IN) else { return Vec::new() };
+        let Some(state) = self.state().filter(|_| engine == BUILT_IN) else { return Vec::new() };
         let mut counted = BTreeSet::new();
         let listed = state.online().filter(|disk| state.is_listed(disk.known.number));
         let distinct = listed.filter(|disk| disk.file_system.is_none_or(|id| counted.insert(id)));
         distinct.filter_map(|disk| disk.device()).collect()
     }
 
+    /// `None` unless the engine has several disks.
+    pub fn sum(&self, engine: &str) -> Option<(u64, u64)> {
+        let add = |all: (u64, u64), one: (u64, u64)| (all.0.saturating_add(one.0), all.1.saturating_add(one.1));
+        self.devices(engine).into_iter().reduce(add)
+    }
+}
+
+impl Engines {
+    /// Gives the node several disks. They need [`Self::state_files`], and are started with the replicas.
+    pub fn set_disks(&mut self, setup: Setup) {
+        self.disks.set = Some(DiskSet {
+            visit_locks: setup.directories.iter().map(|_| Arc::default()).collect(),
+            jobs: setup.directories.iter().map(|_| Arc::default()).collect(),
+            state: Mutex::new(State::new(&setup, self.registry.for_metadata().clone())),
+            directories: setup.directories,
+            writing_list: Default::default(),
+            writing_counters: Default::default(),
+            is_awaited: Default::default(),
+            went_offline: Default::default(),
+        });
+    }
+
     /// The size and the free space of a location's device. A further disk has reported them in its last test.
     pub fn device_of(&self, location: &LogLocation) -> Option<(u64, u64)> {
         if let Some(number) = location.disk().filter(|number| *number != DATA_DIRECTORY) {
-            return self.disk_state()?.online().find(|disk| disk.known.number == number)?.device();
+            return self.disks.state()?.online().find(|disk| disk.known.number == number)?.device();
         }
         let usage = self.engine(location).ok()?.usage();
         usage.device_total_bytes.zip(usage.device_free_bytes)
     }
 
-    /// `None` unless the engine has several disks.
-    pub fn sum_of_disks(&self, engine: &str) -> Option<(u64, u64)> {
-        let add = |all: (u64, u64), one: (u64, u64)| (all.0.saturating_add(one.0), all.1.saturating_add(one.1));
-        self.devices(engine).into_iter().reduce(add)
-    }
-
     /// The device of the default engine that has the most free bytes.
     pub fn emptiest_device(&self) -> Option<(u64, u64)> {
-        self.devices(&self.default).into_iter().max_by_key(|(_, free)| *free).or_else(|| self.default_device())
+        self.disks
+            .devices(self.registry.default_name())
+            .into_iter()
+            .max_by_key(|(_, free)| *free)
+            .or_else(|| self.registry.default_device())
     }
 }

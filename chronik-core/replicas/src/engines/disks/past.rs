@@ -8,7 +8,7 @@ use super::Directory;
 use super::list::StoredList;
 use super::start::Recorded;
 use super::state::State;
-use crate::engines::state_files::{self, DISKS, StateFiles};
+use crate::engines::state_files::{self, DISKS, StateFileStore};
 use chronik_core::disks::Number;
 use chronik_core::disks::identity::{Found, Known};
 use chronik_core::ids::NodeId;
@@ -23,7 +23,7 @@ pub fn look(directory: &dyn Directory) -> Found {
 
 /// The check of a single broker. `look` returns what the directories have, or `None` for one that has not answered.
 pub fn check_single(
-    state_files: &dyn StateFiles,
+    state_files: &dyn StateFileStore,
     node: NodeId,
     has_metadata: bool,
     look: impl FnOnce() -> Vec<(String, Option<Found>)>,
@@ -63,13 +63,13 @@ impl State {
 }
 
 /// The paths at which the node has recorded a disk. `None` if it had a list, and that is lost.
-pub fn used_paths(state_files: &dyn StateFiles) -> Option<BTreeSet<String>> {
+pub fn used_paths(state_files: &dyn StateFileStore) -> Option<BTreeSet<String>> {
     let recorded = Recorded::read(state_files).ok().filter(|it| it.list.is_some() || !it.had_list)?;
     Some(recorded.known().into_iter().map(|disk| disk.path).collect())
 }
 
 /// The listed disk with this identity, if it has no replicas.
-pub fn unused_disk(state_files: &dyn StateFiles, identity: Vec<u8>) -> Option<Known> {
+pub fn unused_disk(state_files: &dyn StateFileStore, identity: Vec<u8>) -> Option<Known> {
     let id = super::decode_identity(identity)?.id;
     let recorded = Recorded::read(state_files).ok()?;
     let disk = recorded.known().into_iter().find(|disk| disk.id == id)?;
@@ -77,7 +77,7 @@ pub fn unused_disk(state_files: &dyn StateFiles, identity: Vec<u8>) -> Option<Kn
 }
 
 /// Removes a disk without replicas from the list of a node that has not started its disks.
-pub fn forget(state_files: &dyn StateFiles, number: Number) -> io::Result<()> {
+pub fn forget(state_files: &dyn StateFileStore, number: Number) -> io::Result<()> {
     let Some(mut list) = state_files::read::<StoredList>(state_files, DISKS)?.intact() else { return Ok(()) };
     list.disks.retain(|disk| disk.number != number);
     state_files::write(state_files, DISKS, list)

@@ -49,7 +49,7 @@ impl Engines {
         runtime: &Runtime,
         prepare: impl Future<Output = Result<(), String>>,
     ) -> Result<(), String> {
-        let Some(disks) = &self.disks else { return Ok(()) };
+        let Some(disks) = &self.disks.set else { return Ok(()) };
         let round = lock(&disks.state).round;
         let timeout = round * ROUNDS_PER_TIMEOUT;
         let check = || async move {

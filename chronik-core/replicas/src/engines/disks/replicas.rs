@@ -20,6 +20,7 @@
 
 use super::state::{Disk, State};
 use crate::engines::copies::Copies;
+use crate::engines::disks::DiskManager;
 use crate::engines::logs::{Found, Replica, Unsynced};
 use crate::engines::state_files::DISKS;
 use crate::engines::{Engines, LogError};
@@ -49,72 +50,27 @@ impl State {
     }
 }
 
-impl Engines {
-    /// The value of `cordoned.log.dirs`.
-    pub(crate) fn cordoned(&self) -> Vec<String> {
-        self.metadata().map(|(node, image)| image.cordoned_dirs(node)).unwrap_or_default()
-    }
-
+impl DiskManager {
     /// The locations in which an engine may have a log of the replica.
     pub(in crate::engines) fn locations_in(&self, engine: &str, id: LogId) -> Vec<LogLocation> {
-        match self.disk_state().filter(|_| engine == BUILT_IN) {
+        match self.state().filter(|_| engine == BUILT_IN) {
             Some(state) => state.locations.disks(id).iter().copied().map(LogLocation::Disk).collect(),
             None => vec![LogLocation::of_engine(engine)],
         }
     }
 
-    /// The location of the log that serves a replica whose topic has this engine, or that probably would.
-    pub fn location(&self, id: LogId, engine: &str) -> LogLocation {
-        let serving =
-            self.paired_log(id).map(|log| log.serving().location).filter(|location| location.engine() == engine);
-        serving
-            .or_else(|| self.locations_in(engine, id).into_iter().next())
-            .unwrap_or_else(|| LogLocation::of_engine(engine))
-    }
-
-    /// Whether the replica has no other log than one in its topic's engine, and is not to get one on another disk.
-    pub fn is_settled(&self, id: LogId, engine: &str) -> bool {
-        let locations = Copies::of(self, id).listed();
-        locations.len() <= 1
-            && locations.iter().all(|location| location.engine() == engine)
-            && self.move_target(id).is_none_or(|target| locations.contains(&target))
-    }
-
-    /// Whether all logs of the replica are on offline disks.
-    pub fn waits_for_disk(&self, id: LogId) -> bool {
-        let locations = if self.disks.is_some() { Copies::of(self, id).listed() } else { Vec::new() };
-        let Some(state) = self.disk_state().filter(|_| !locations.is_empty()) else { return false };
-        locations.iter().all(|location| location.disk().is_some_and(|number| !state.is_online(number)))
-    }
-
     /// Whether a log of the replica is on a disk that is offline or was given up. It may be the one with its records.
     pub(crate) fn lacks_disk(&self, id: LogId) -> bool {
-        self.disk_state().is_some_and(|state| state.locations.disks(id).iter().any(|number| !state.is_online(*number)))
-    }
-
-    /// Forgets the replicas that the metadata does not name. Their logs on offline disks are found when those return.
-    pub(in crate::engines) fn forget_unnamed_locations(&self, is_named: impl Fn(LogId) -> bool) {
-        let Some(state) = self.disk_state() else { return };
-        let unnamed = Vec::from_iter(state.locations.iter().map(|(id, _)| id).filter(|id| !is_named(*id)));
-        drop(state);
-        for id in unnamed {
-            if self.lacks_disk(id) {
-                self.observer.iter().for_each(|observer| observer.removed(id));
-            }
-            self.locations_in(BUILT_IN, id)
-                .iter()
-                .for_each(|location| Copies::of(self, id).leave(&self.replica(id), location));
-            Copies::of(self, id).forget_locations(true);
-        }
+        self.state().is_some_and(|state| state.locations.disks(id).iter().any(|number| !state.is_online(*number)))
     }
 
     /// The location to which the replica moves.
     pub(crate) fn move_target(&self, id: LogId) -> Option<LogLocation> {
-        self.disk_state()?.moves.get(&id).map(|running| LogLocation::Disk(running.to))
+        self.state()?.moves.get(&id).map(|running| LogLocation::Disk(running.to))
     }
 
     pub(crate) fn record_failed_move(&self, id: LogId, why: &str) {
-        if let Some(running) = self.disk_state().as_mut().and_then(|state| state.moves.get_mut(&id)) {
+        if let Some(running) = self.state().as_mut().and_then(|state| state.moves.get_mut(&id)) {
             running.failures += 1;
             running.failure = Some(why.to_owned());
         }
@@ -123,13 +79,56 @@ impl Engines {
     /// Whether a copy must stop, so that the replicas of its disk keep some space. `None` unless the location is one of
     /// several disks.
     pub(crate) fn is_nearly_full(&self, location: &LogLocation) -> Option<bool> {
-        let state = self.disk_state()?;
+        let state = self.state()?;
         let disk = state.disks.get(&location.disk()?)?;
         Some(disk.space.is_full() || disk.device().is_some_and(|(_, free)| free / 2 < state.reserved_bytes))
     }
+}
+
+impl Engines {
+    /// The location of the log that serves a replica whose topic has this engine, or that probably would.
+    pub fn location(&self, id: LogId, engine: &str) -> LogLocation {
+        let serving =
+            self.paired_log(id).map(|log| log.serving().location).filter(|location| location.engine() == engine);
+        serving
+            .or_else(|| self.disks.locations_in(engine, id).into_iter().next())
+            .unwrap_or_else(|| LogLocation::of_engine(engine))
+    }
+
+    /// Whether the replica has no other log than one in its topic's engine, and is not to get one on another disk.
+    pub fn is_settled(&self, id: LogId, engine: &str) -> bool {
+        let locations = Copies::of(self, id).listed();
+        locations.len() <= 1
+            && locations.iter().all(|location| location.engine() == engine)
+            && self.disks.move_target(id).is_none_or(|target| locations.contains(&target))
+    }
+
+    /// Whether all logs of the replica are on offline disks.
+    pub fn waits_for_disk(&self, id: LogId) -> bool {
+        let locations = if self.disks.set.is_some() { Copies::of(self, id).listed() } else { Vec::new() };
+        let Some(state) = self.disks.state().filter(|_| !locations.is_empty()) else { return false };
+        locations.iter().all(|location| location.disk().is_some_and(|number| !state.is_online(number)))
+    }
+
+    /// Forgets the replicas that the metadata does not name. Their logs on offline disks are found when those return.
+    pub(in crate::engines) fn forget_unnamed_locations(&self, is_named: impl Fn(LogId) -> bool) {
+        let Some(state) = self.disks.state() else { return };
+        let unnamed = Vec::from_iter(state.locations.iter().map(|(id, _)| id).filter(|id| !is_named(*id)));
+        drop(state);
+        for id in unnamed {
+            if self.disks.lacks_disk(id) {
+                self.observer.iter().for_each(|observer| observer.removed(id));
+            }
+            self.disks
+                .locations_in(BUILT_IN, id)
+                .iter()
+                .for_each(|location| Copies::of(self, id).leave(&self.replica(id), location));
+            Copies::of(self, id).forget_locations(true);
+        }
+    }
 
     pub(crate) fn serving_disk(&self, id: LogId) -> Option<Number> {
-        self.disks.as_ref()?;
+        self.disks.set.as_ref()?;
         self.paired_log(id)?.serving().location.disk()
     }
 
@@ -137,7 +136,7 @@ impl Engines {
     /// the task that waits for it may also serve the replicas of other disks.
     pub async fn unless_disk_fails<T>(&self, id: LogId, work: impl Future<Output = T>) -> Result<T, WalError> {
         let failure = async {
-            let Some((disks, number)) = self.disks.as_ref().zip(self.serving_disk(id)) else {
+            let Some((disks, number)) = self.disks.set.as_ref().zip(self.serving_disk(id)) else {
                 return std::future::pending().await;
             };
             loop {
@@ -157,7 +156,7 @@ impl Engines {
 
     /// A log has refused records for lack of space. Returns whether that concerns the whole node.
     pub fn record_refusal(&self, id: LogId, now: Monotonic) -> bool {
-        let Some((number, mut state)) = self.serving_disk(id).zip(self.disk_state()) else { return true };
+        let Some((number, mut state)) = self.serving_disk(id).zip(self.disks.state()) else { return true };
         if let Some(disk) = state.disks.get_mut(&number) {
             if !disk.space.is_full() {
                 tracing::error!(path = disk.known.path, "a disk is full: other nodes take over its partitions");
@@ -170,7 +169,7 @@ impl Engines {
 
     /// Whether the replica waits for a disk that is full or seems to hang. Then the node as a whole is not slow.
     pub(crate) fn is_disk_to_blame(&self, id: LogId) -> bool {
-        let Some((number, state)) = self.serving_disk(id).zip(self.disk_state()) else { return false };
+        let Some((number, state)) = self.serving_disk(id).zip(self.disks.state()) else { return false };
         let is_bad = |disk: &Disk| disk.engine.is_none() || disk.late_rounds > 0 || disk.space.is_full();
         state.disks.get(&number).is_none_or(is_bad)
     }
@@ -185,11 +184,11 @@ impl Copies<'_> {
     /// The location in which the replica has or gets its log in this engine.
     pub(crate) fn location_for_log(self, engine: &str) -> Result<LogLocation, LogError> {
         let Self { engines, id } = self;
-        if engines.disks.is_none() || engine != BUILT_IN {
+        if engines.disks.set.is_none() || engine != BUILT_IN {
             return Ok(LogLocation::of_engine(engine));
         }
-        let cordoned = engines.cordoned();
-        let number = engines.disk_state().and_then(|state| {
+        let cordoned = engines.owner.cordoned();
+        let number = engines.disks.state().and_then(|state| {
             let named = state.locations.disks(id).iter().copied().find(|number| state.is_online(*number));
             named.or_else(|| state.disk_for_new_log(id, &cordoned))
         });
@@ -199,8 +198,8 @@ impl Copies<'_> {
     /// Chooses and names the disk of a new log in one step, so that logs which are created together count each other.
     fn claim_disk(self) {
         let Self { engines, id } = self;
-        let cordoned = engines.cordoned();
-        let Some(mut state) = engines.disk_state() else { return };
+        let cordoned = engines.owner.cordoned();
+        let Some(mut state) = engines.disks.state() else { return };
         if let Some(number) = state.disk_for_new_log(id, &cordoned).filter(|it| !state.former.contains(&(id, *it))) {
             state.locations.change_before_use(id, |entry| entry.disks.push(number));
             state.disks.entry(number).and_modify(|disk| disk.fitness.claimed());
@@ -216,7 +215,7 @@ impl Copies<'_> {
     ) -> Result<Found, LogError> {
         let Self { engines, id } = self;
         engines.await_new_disks().await;
-        let is_new = engines.locations_in(engine, id).is_empty();
+        let is_new = engines.disks.locations_in(engine, id).is_empty();
         loop {
             if is_new {
                 self.claim_disk();
@@ -243,13 +242,13 @@ impl Copies<'_> {
     pub(in crate::engines) async fn list_location(self, location: &LogLocation) -> Result<(), LogError> {
         let Self { engines, id } = self;
         let Some(number) = location.disk() else { return Ok(()) };
-        let has_former = engines.disk_state().is_some_and(|state| state.former.contains(&(id, number)));
+        let has_former = engines.disks.state().is_some_and(|state| state.former.contains(&(id, number)));
         if has_former {
             // It would be taken for the new log.
             let is_empty = self.open_locked(location).await.is_ok_and(|log| log.named.log.state().end == Offset::ZERO);
             self.remove_locked(&engines.replica(id), location, !is_empty).await?;
         }
-        if let Some(mut state) = engines.disk_state().filter(|state| !state.locations.disks(id).contains(&number)) {
+        if let Some(mut state) = engines.disks.state().filter(|state| !state.locations.disks(id).contains(&number)) {
             // The former logs of an offline disk are unknown.
             if !state.is_online(number) || state.former.contains(&(id, number)) {
                 return Err(LogError::DiskOffline(state.why_offline(number)));
@@ -264,14 +263,14 @@ impl Copies<'_> {
         let Self { engines, id } = self;
         let failure =
             |why| EngineError::Io { doing: format!("writing {DISKS} in the data directory"), source: Cause::new(why) };
-        Ok(engines.record_disks(Some(id)).await.map_err(failure)?)
+        Ok(engines.disks.record(Some(id)).await.map_err(failure)?)
     }
 
     /// The replica has no log in this location any more.
     pub(in crate::engines) fn leave(self, replica: &Replica, location: &LogLocation) {
         let Self { engines, id } = self;
         lock(&replica.kept_by).remove(location);
-        if let Some((mut state, number)) = engines.disk_state().zip(location.disk()) {
+        if let Some((mut state, number)) = engines.disks.state().zip(location.disk()) {
             state.locations.change(id, |entry| entry.disks.retain(|other| *other != number));
             state.former.remove(&(id, number));
         }
@@ -281,7 +280,7 @@ impl Copies<'_> {
     pub(in crate::engines) fn leave_behind(self, replica: &Replica, location: &LogLocation) {
         let Self { engines, id } = self;
         self.leave(replica, location);
-        if let Some((mut state, number)) = engines.disk_state().zip(location.disk())
+        if let Some((mut state, number)) = engines.disks.state().zip(location.disk())
             && state.is_online(number)
         {
             state.former.insert((id, number));
@@ -291,7 +290,7 @@ impl Copies<'_> {
     /// Forgets the disks of a replica whose logs were removed. `is_gone`: the node no longer has the replica.
     pub(in crate::engines) fn forget_locations(self, is_gone: bool) {
         let Self { engines, id } = self;
-        let Some(mut state) = engines.disk_state() else { return };
+        let Some(mut state) = engines.disks.state() else { return };
         state.moves.remove(&id);
         state.locations.change(id, |entry| {
             entry.disks.clear();

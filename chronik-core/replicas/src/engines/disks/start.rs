@@ -20,7 +20,8 @@ use super::watch::{log_of, look, no_write_for};
 use super::{Directory, DiskSet};
 use crate::engines::Engines;
 use crate::engines::copies::Copies;
-use crate::engines::state_files::{self, Content, DISK_COUNTERS, DISKS, StateFiles};
+use crate::engines::disks::DiskManager;
+use crate::engines::state_files::{self, Content, DISK_COUNTERS, DISKS, StateFileStore};
 use chronik_config::Storage;
 use chronik_core::copies::LogLocation;
 use chronik_core::disks::identity::{Found, Known, Owner, Verdict};
@@ -57,7 +58,7 @@ pub(super) struct Decided {
 }
 
 impl Recorded {
-    pub fn read(state_files: &dyn StateFiles) -> io::Result<Self> {
+    pub fn read(state_files: &dyn StateFileStore) -> io::Result<Self> {
         state_files::check_format(state_files, DISKS)?;
         // The counters first: a running node may raise them, and they must not be newer than the disks.
         let counters = state_files::read(state_files, DISK_COUNTERS)?;
@@ -129,7 +130,7 @@ pub struct Examined {
 
 /// What a start would find in these directories. It blocks, and writes nothing. The error says why the start would be refused.
 pub fn examine(
-    state_files: &dyn StateFiles,
+    state_files: &dyn StateFileStore,
     node: NodeId,
     directories: &[Arc<dyn Directory>],
 ) -> Result<Vec<Examined>, String> {
@@ -266,6 +267,27 @@ impl DiskSet {
     }
 }
 
+impl DiskManager {
+    /// Whether no disk has lost unsynced records before this start. One may have, although the node has stopped in order.
+    pub fn were_clean(&self) -> bool {
+        self.state().is_none_or(|state| !state.was_unclean)
+    }
+
+    /// The replicas whose logs were found on other disks than the recorded ones.
+    pub fn doubted(&self) -> Vec<LogId> {
+        let Some(state) = self.state() else { return Vec::new() };
+        state.locations.iter().filter(|(_, entry)| entry.is_doubted).map(|(id, _)| id).collect()
+    }
+
+    /// The registration has reported [`Self::were_clean`] and [`DiskManager::doubted`].
+    pub fn doubts_are_reported(&self) {
+        let doubted = self.doubted();
+        let Some(mut state) = self.state() else { return };
+        state.was_unclean = false;
+        doubted.into_iter().for_each(|id| state.locations.change(id, |entry| entry.is_doubted = false));
+    }
+}
+
 impl Engines {
     /// Takes the disks into use, unless that was done. Call it before the logs are opened, with metadata that names the cluster.
     pub async fn start_disks(
@@ -276,7 +298,9 @@ impl Engines {
         image: &Image,
         runtime: &Runtime,
     ) -> Result<(), Refused> {
-        let (Some(disks), Some(state_files)) = (&self.disks, self.state_files.clone()) else { return Ok(()) };
+        let (Some(disks), Some(state_files)) = (&self.disks.set, self.state_files.store().cloned()) else {
+            return Ok(());
+        };
         if lock(&disks.state).owner.is_some() {
             return Ok(());
         }
@@ -336,8 +360,8 @@ impl Engines {
             kept_by.extend(numbers.into_iter().map(LogLocation::Disk));
         }
         self.measure(&[], runtime);
-        let _is_repeated = self.record_disks(None).await;
-        let _is_repeated = self.record_counters().await;
+        let _is_repeated = self.disks.record(None).await;
+        let _is_repeated = self.disks.record_counters().await;
         let (engines, own_runtime) = (self.clone(), runtime.clone());
         // It also runs while the logs are closed, and then ends by itself.
         runtime.spawn_restarting("disks", move || engines.clone().watch_disks(own_runtime.clone()));
@@ -353,7 +377,7 @@ impl Engines {
         found: &BTreeMap<LogId, Vec<Number>>,
     ) -> Vec<(LogId, Number)> {
         let mut missing = Vec::new();
-        if let Some(state) = self.disk_state() {
+        if let Some(state) = self.disks.state() {
             for (id, entry) in state.locations.iter().filter(|(id, _)| !found.contains_key(id)) {
                 let [number] = entry.disks[..] else { continue };
                 missing.extend((number != DATA_DIRECTORY && state.is_online(number)).then_some((id, number)));
@@ -366,20 +390,20 @@ impl Engines {
                 && image.replica_of(node, *id).is_some()
                 && !is_loss_reported(image, node, *id)
                 && !Copies::of(self, *id).is_in_other_engine()
-                && self.was_created(*id)
+                && self.created.contains(*id)
         });
         missing
     }
 
     /// Looks at all directories, or with `uses` takes them into use. That continues if the result is dropped.
     async fn in_each_directory(self: &Arc<Self>, uses: bool, runtime: &Runtime) {
-        let Some(disks) = &self.disks else { return };
+        let Some(disks) = &self.disks.set else { return };
         let mut visits = Vec::new();
         for (row, visit_lock) in disks.visit_locks.iter().enumerate() {
             let Ok(visit_lock) = visit_lock.clone().try_lock_owned() else { continue };
             let (engines, own_runtime) = (self.clone(), runtime.clone());
             visits.push(runtime.spawn_with_result(async move {
-                match &engines.disks {
+                match &engines.disks.set {
                     Some(disks) if !uses => _ = disks.look(row).await,
                     _ => engines.take_into_use(row, &own_runtime).await,
                 }
@@ -399,7 +423,7 @@ impl Engines {
         storage: &Storage,
         runtime: &Runtime,
     ) -> Result<bool, Refused> {
-        let Some(mut guard) = self.disk_state() else { return Ok(false) };
+        let Some(mut guard) = self.disks.state() else { return Ok(false) };
         let state = &mut *guard;
         let has_list = recorded.list.is_some();
         let damaged_counters = has_list && recorded.counters.is_none();
@@ -433,7 +457,7 @@ impl Engines {
         state.judge();
         drop(guard);
         if is_rebuilt {
-            self.report_damaged_state_file(DISKS);
+            self.state_files.report_damaged(DISKS);
             tracing::warn!(
                 "without its list, the node cannot recognise a former log: such a log can bring back deleted keys"
             );
@@ -441,29 +465,10 @@ impl Engines {
         Ok(is_rebuilt)
     }
 
-    /// Whether no disk has lost unsynced records before this start. One may have, although the node has stopped in order.
-    pub fn were_disks_clean(&self) -> bool {
-        self.disk_state().is_none_or(|state| !state.was_unclean)
-    }
-
-    /// The replicas whose logs were found on other disks than the recorded ones.
-    pub fn doubted(&self) -> Vec<LogId> {
-        let Some(state) = self.disk_state() else { return Vec::new() };
-        state.locations.iter().filter(|(_, entry)| entry.is_doubted).map(|(id, _)| id).collect()
-    }
-
-    /// The registration has reported [`Self::were_disks_clean`] and [`Self::doubted`].
-    pub fn doubts_are_reported(&self) {
-        let doubted = self.doubted();
-        let Some(mut state) = self.disk_state() else { return };
-        state.was_unclean = false;
-        doubted.into_iter().for_each(|id| state.locations.change(id, |entry| entry.is_doubted = false));
-    }
-
     /// Closes the engines of the further disks, and raises their counters. A disk that fails meanwhile only makes the next
     /// registration unclean.
     pub(in crate::engines) async fn close_disks(&self) -> Result<(), EngineError> {
-        let (Some(disks), Some(runtime)) = (&self.disks, self.runtime.get()) else { return Ok(()) };
+        let (Some(disks), Some(runtime)) = (&self.disks.set, self.runtime.get()) else { return Ok(()) };
         let (round, online) = {
             let mut state = lock(&disks.state);
             if state.owner.is_none() || std::mem::replace(&mut state.is_closing, true) {
@@ -478,7 +483,7 @@ impl Engines {
                 let closed = engine.close().await;
                 let _guard = disks.visit_locks[row].lock().await;
                 // The counter does not rise again before its last value is recorded.
-                let _is_repeated = self.record_counters().await;
+                let _is_repeated = self.disks.record_counters().await;
                 self.visit(row, runtime).await;
                 closed.is_ok()
             });
@@ -498,8 +503,8 @@ impl Engines {
             // For the sizes of the replicas.
             state.locations.record_change();
         }
-        let _only_lacks_what_can_wait = self.record_disks(None).await;
-        let recorded = self.record_counters().await;
+        let _only_lacks_what_can_wait = self.disks.record(None).await;
+        let recorded = self.disks.record_counters().await;
         recorded.map_err(|why| EngineError::Io { doing: format!("writing {DISK_COUNTERS}"), source: Cause::new(why) })
     }
 }

@@ -101,7 +101,7 @@ impl Copies<'_> {
     /// Durable on return.
     async fn list_takeover(self, disks: Vec<Number>, number: Option<u64>) -> Result<(), LogError> {
         let Self { engines, id } = self;
-        if let Some(mut state) = engines.disk_state() {
+        if let Some(mut state) = engines.disks.state() {
             state.locations.change_before_use(id, |entry| {
                 entry.disks = disks;
                 entry.takeover_number = number;
@@ -118,7 +118,7 @@ impl Copies<'_> {
 
     fn forget_takeover(self) {
         let Self { engines, id } = self;
-        if let Some(mut state) = engines.disk_state() {
+        if let Some(mut state) = engines.disks.state() {
             state.locations.change_before_use(id, |entry| entry.takeover_number = None);
         }
     }
@@ -126,7 +126,7 @@ impl Copies<'_> {
     /// Completes a takeover that was interrupted. `found` are the logs of a replica that is being opened.
     pub(in crate::engines) async fn resume_takeover(self, found: &mut [Found]) -> Result<(), LogError> {
         let Self { engines, id } = self;
-        let Some((disk, number)) = engines.disk_state().and_then(|state| state.locations.takeover(id)) else {
+        let Some((disk, number)) = engines.disks.state().and_then(|state| state.locations.takeover(id)) else {
             return Ok(());
         };
         let Some(log) = found.iter_mut().find(|log| log.named.location == LogLocation::Disk(disk)) else {

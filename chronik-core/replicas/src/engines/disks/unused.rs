@@ -2,7 +2,7 @@
 
 use super::state::{Row, State};
 use super::watch::log_of;
-use crate::engines::Engines;
+use crate::engines::disks::DiskManager;
 use chronik_core::disks::DiskState;
 use chronik_core::disks::identity::{Found, Verdict};
 use chronik_core::ids::LogId;
@@ -26,10 +26,10 @@ impl State {
     }
 }
 
-impl Engines {
+impl DiskManager {
     /// The path of each such disk, and its logs. `None` if they cannot be listed. It may hang.
     pub(crate) async fn unused_logs(&self) -> Vec<(String, Option<BTreeSet<LogId>>)> {
-        let Some(disks) = &self.disks else { return Vec::new() };
+        let Some(disks) = &self.set else { return Vec::new() };
         let rows = Vec::from_iter(
             (0..).zip(&lock(&disks.state).rows).filter(|(_, it)| it.has_unused_logs()).map(|(row, _)| row),
         );

@@ -167,7 +167,7 @@ impl DiskSet {
 impl Engines {
     /// Runs until the engines are closed.
     pub(super) async fn watch_disks(self: Arc<Self>, runtime: Runtime) {
-        let Some(disks) = &self.disks else { return };
+        let Some(disks) = &self.disks.set else { return };
         let round = lock(&disks.state).round;
         let mut have_sizes_changed = false;
         for count in 1_u64.. {
@@ -205,8 +205,8 @@ impl Engines {
         runtime: &Runtime,
     ) -> BTreeSet<usize> {
         let mut recording = pin!(async {
-            let _is_repeated = self.record_disks(None).await;
-            let _is_repeated = self.record_counters().await;
+            let _is_repeated = self.disks.record(None).await;
+            let _is_repeated = self.disks.record_counters().await;
         });
         let mut tested = BTreeSet::new();
         while runtime.timeout(round, &mut recording).await.is_err() {
@@ -220,7 +220,7 @@ impl Engines {
                 tested.insert(row);
                 let (engines, own_runtime) = (self.clone(), runtime.clone());
                 runtime.spawn(async move {
-                    if let Some(disks) = &engines.disks {
+                    if let Some(disks) = &engines.disks.set {
                         engines.test(disks, row, number, &own_runtime).await;
                     }
                     drop(visit_lock);
@@ -233,7 +233,7 @@ impl Engines {
     /// Waits until the new disks are online. New logs would otherwise all be in the data directory.
     /// All calls together wait for one time-out at most.
     pub(super) async fn await_new_disks(&self) {
-        let (Some(disks), Some(runtime)) = (&self.disks, self.runtime.get()) else { return };
+        let (Some(disks), Some(runtime)) = (&self.disks.set, self.runtime.get()) else { return };
         loop {
             let now = runtime.monotonic();
             {
@@ -269,9 +269,9 @@ impl Engines {
     /// are the directories whose last visits have not ended. Returns whether a size has changed.
     pub(super) fn measure(&self, busy: &[usize], runtime: &Runtime) -> bool {
         let logs = Vec::from_iter(self.logs_on_disks().into_iter().map(|(id, number, log)| (id, number, log.state())));
-        let (usage, now) = (self.metadata.usage(), runtime.monotonic());
-        let free_inodes = self.metadata.free_inodes();
-        let Some(mut guard) = self.disk_state() else { return false };
+        let (usage, now) = (self.registry.for_metadata().usage(), runtime.monotonic());
+        let free_inodes = self.registry.for_metadata().free_inodes();
+        let Some(mut guard) = self.disks.state() else { return false };
         let state = &mut *guard;
         let mut progress = BTreeMap::<Number, i64>::new();
         let mut has_changed = false;
@@ -317,7 +317,7 @@ impl Engines {
 
     /// The caller holds the directory's permit.
     pub(super) async fn visit(&self, row: usize, runtime: &Runtime) {
-        let Some(disks) = &self.disks else { return };
+        let Some(disks) = &self.disks.set else { return };
         let (online, is_closing) = {
             let state = lock(&disks.state);
             (state.online_at(row), state.is_closing)
@@ -363,7 +363,7 @@ impl Engines {
 
     /// Starts the engine in a directory that has a disk of this node, or may become one. The caller holds its permit.
     pub(super) async fn take_into_use(&self, row: usize, runtime: &Runtime) {
-        let Some(disks) = &self.disks else { return };
+        let Some(disks) = &self.disks.set else { return };
         let is_new = lock(&disks.state).rows[row].verdict == Verdict::New;
         if is_new && let Err(why) = disks.add(row, runtime).await {
             let mut state = lock(&disks.state);
@@ -448,14 +448,14 @@ impl Engines {
         for id in named {
             lock(&self.replica(id).kept_by).insert(LogLocation::Disk(number));
         }
-        lock(&self.processes.changes).has_new_engine = true;
+        lock(&self.registry.processes.changes).has_new_engine = true;
         Ok(())
     }
 
     /// Abandons the engine of a disk, and lets its replicas fail.
     fn take_offline(&self, number: Number, why: String, runtime: &Runtime) {
         let (engine, has_closed) = {
-            let Some(mut guard) = self.disk_state() else { return };
+            let Some(mut guard) = self.disks.state() else { return };
             let state = &mut *guard;
             let Some(disk) = state.disks.get_mut(&number) else { return };
             let Some(engine) = disk.engine.take() else { return };
@@ -481,10 +481,10 @@ impl Engines {
         for (_, _, log) in self.logs_on_disks().into_iter().filter(|(_, on, _)| *on == number) {
             log.retire(WalError::Failed(Cause::new(format!("its disk has failed: {why}"))));
         }
-        self.disks.iter().for_each(|disks| disks.went_offline.notify_waiters());
+        self.disks.set.iter().for_each(|disks| disks.went_offline.notify_waiters());
         runtime.leave_background_job_behind();
         self.forget_strays_in(&LogLocation::Disk(number));
-        lock(&self.processes.changes).restarted.insert(LogLocation::Disk(number).to_string());
+        lock(&self.registry.processes.changes).restarted.insert(LogLocation::Disk(number).to_string());
         runtime.spawn(async move {
             let _its_logs_have_failed = engine.close().await;
             drop(has_closed);

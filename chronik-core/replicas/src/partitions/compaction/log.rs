@@ -54,12 +54,12 @@ fn size(partition: &Partition, range: &Range<Offset>) -> u64 {
     inside.map(|segment| segment.bytes).sum()
 }
 
-/// Fails if the log was truncated since [`Partition::truncations`] had this value.
+/// Fails if the log was truncated since [`crate::partitions::partition::Checkpointer::truncations`] had this value.
 fn check_truncations(partition: &Partition, truncations: u64) -> Result<(), CompactError> {
-    if partition.truncations() == truncations { Ok(()) } else { Err(CompactError::Truncated) }
+    if partition.checkpointer.truncations() == truncations { Ok(()) } else { Err(CompactError::Truncated) }
 }
 
-/// `extent` was determined when [`Partition::truncations`] had the value `truncations`.
+/// `extent` was determined when [`crate::partitions::partition::Checkpointer::truncations`] had the value `truncations`.
 pub async fn compact(
     partition: &Arc<Partition>,
     extent: &Extent,

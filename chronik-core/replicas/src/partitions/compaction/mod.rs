@@ -82,7 +82,7 @@ impl Default for Timing {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The replica, [`Partition::truncations`] and [`Partition::handovers`] that `progress`, `requested` and `unreadable` belong to.
+    /// The replica, [`crate::partitions::partition::Checkpointer::truncations`] and [`Partition::handovers`] that `progress`, `requested` and `unreadable` belong to.
     replica: Weak<Partition>,
     truncations: u64,
     handovers: u64,
@@ -135,7 +135,7 @@ struct Chosen {
     progress: Progress,
     /// It is over its limits, or its compaction was requested.
     is_urgent: bool,
-    /// [`Partition::truncations`] when the log was chosen.
+    /// [`crate::partitions::partition::Checkpointer::truncations`] when the log was chosen.
     truncations: u64,
     /// [`Partition::handovers`] when the log was chosen.
     handovers: u64,
@@ -288,7 +288,7 @@ impl Compactions {
 
     /// Returns the log if it is due.
     async fn assess(&self, partition: &Arc<Partition>, rules: Rules) -> Result<Option<Chosen>, WalError> {
-        let (id, truncations) = (partition.id(), partition.truncations());
+        let (id, truncations) = (partition.id(), partition.checkpointer.truncations());
         let handovers = partition.handovers();
         let known = self.with(id, |state| {
             state.record_replica(partition, truncations, handovers);
@@ -296,7 +296,7 @@ impl Compactions {
         });
         let mut progress = match known {
             Some(progress) => progress,
-            None => match partition.compacted(truncations).await? {
+            None => match partition.checkpointer.compacted(truncations).await? {
                 Some(progress) => progress,
                 None => return Ok(None),
             },
@@ -324,7 +324,7 @@ impl Compactions {
         if partition.handovers() != handovers {
             return Ok(None);
         }
-        let (is_paused, is_damaged) = (partition.is_compaction_paused(), partition.damage_list().holds(id));
+        let (is_paused, is_damaged) = (partition.is_compaction_paused(), partition.health.damage_list().holds(id));
         let may_try = self.with(id, |state| {
             if !is_damaged && std::mem::take(&mut state.awaits_repair) {
                 (state.retry_at, state.sample.blocker) = (None, None);
@@ -381,7 +381,7 @@ impl Compactions {
                 self.save(&partition, progress, truncations).await.map(|()| compacted).map_err(CompactError::from)
             }
             // The other errors may be consequences.
-            Err(_) if partition.truncations() != truncations => Err(CompactError::Truncated),
+            Err(_) if partition.checkpointer.truncations() != truncations => Err(CompactError::Truncated),
             Err(why) => Err(why),
         };
         let now = partition.runtime().now();
@@ -423,7 +423,7 @@ impl Compactions {
             CompactError::Log(_) | CompactError::Truncated => None,
         };
         let awaits_repair =
-            matches!(why, CompactError::Log(WalError::Corrupt { .. })) && partition.damage_list().is_served();
+            matches!(why, CompactError::Log(WalError::Corrupt { .. })) && partition.health.damage_list().is_served();
         let blocker =
             if unreadable.is_some() { CompactionBlocker::UnreadableBatch } else { CompactionBlocker::Storage };
         let is_new = self.with(partition.id(), |state| {

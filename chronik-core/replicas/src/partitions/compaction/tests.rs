@@ -207,13 +207,16 @@ async fn markers_of_a_truncated_log_are_not_forgotten() {
     log.partition.write();
     ack.expect("a receiver").await.expect("a result").expect("stored");
     let aborted = || log.partition.aborted(Offset(0), Offset(2)).len();
-    let before = log.partition.truncations();
+    let before = log.partition.checkpointer.truncations();
     log.truncate(2).await;
     assert_eq!(aborted(), 1);
     let removal = chronik_core::partition::removal::Removal { end: Offset(2), aborts: vec![Offset(1)] };
     assert!(matches!(log.partition.begin_tombstone_removal(removal.clone(), before).await, Ok(None)));
     assert_eq!(aborted(), 1);
-    assert!(matches!(log.partition.begin_tombstone_removal(removal, log.partition.truncations()).await, Ok(Some(_))));
+    assert!(matches!(
+        log.partition.begin_tombstone_removal(removal, log.partition.checkpointer.truncations()).await,
+        Ok(Some(_))
+    ));
     assert_eq!(aborted(), 0);
 }
 
@@ -283,7 +286,7 @@ impl Log {
     /// Compacts all sealed segments twice, which removes their tombstones.
     async fn compact_twice(&self) {
         for _ in 0..2 {
-            let truncations = self.partition.truncations();
+            let truncations = self.partition.checkpointer.truncations();
             self.compactions.save(&self.partition, Progress::default(), truncations).await.expect("stored");
             self.compact_all().await;
             tokio::time::sleep(Duration::from_millis(5)).await;

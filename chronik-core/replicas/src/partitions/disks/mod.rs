@@ -79,7 +79,7 @@ impl Disks {
 
     /// Whether the node has more than its data directory, or had.
     pub fn are_several(&self) -> bool {
-        self.engines().disk_state().is_some()
+        self.engines().disks.state().is_some()
     }
 
     /// The time after which the reported free space shows a deletion.
@@ -89,7 +89,7 @@ impl Disks {
 
     /// Does what is due. Returns the requests for the controller, which still counts on logs that are given up.
     pub async fn work(&self) -> Vec<Request> {
-        let Some((_, image)) = self.engines().metadata() else { return Vec::new() };
+        let Some((_, image)) = self.engines().owner.metadata() else { return Vec::new() };
         let mut stuck = BTreeMap::new();
         let requests = self.refill(&image, &mut stuck).await;
         self.remove_former_logs(&image, &mut stuck).await;
@@ -100,7 +100,7 @@ impl Disks {
 
     /// Returns when [`Self::work`] is due again.
     pub async fn rest(&self) {
-        let is_busy = self.engines().disk_state().is_some_and(|state| !state.moves.is_empty());
+        let is_busy = self.engines().disks.state().is_some_and(|state| !state.moves.is_empty());
         let pause = self.round.min(if is_busy { BUSY_ROUND } else { ROUND_MAX });
         let _is_due = self.table.runtime().timeout(pause, self.has_order.notified()).await;
     }

@@ -89,7 +89,7 @@ impl Disks {
         let now = self.table.runtime().monotonic();
         let round = Round {
             image,
-            cordoned: self.engines().cordoned(),
+            cordoned: self.engines().owner.cordoned(),
             percent: image.disk_percent(),
             balances: image.rebalance_mode().map_or(self.balances, |mode| mode != Mode::Off),
         };
@@ -125,9 +125,11 @@ impl Disks {
             match self.table.follow_soft_deleted_move(id, image, log).await {
                 Ok(None) => {}
                 Ok(log) => drop(mover.soft_deleted.insert(id, log)),
-                Err(why) if self.engines().move_target(id).is_some() => self.engines().record_failed_move(id, &why),
+                Err(why) if self.engines().disks.move_target(id).is_some() => {
+                    self.engines().disks.record_failed_move(id, &why)
+                }
                 // It is tried again as soon as the disk returns.
-                Err(_) if self.engines().lacks_disk(id) => {}
+                Err(_) if self.engines().disks.lacks_disk(id) => {}
                 Err(why) => drop(mover.failed.insert(id, (now + RETRY_AFTER, why))),
             }
         }
@@ -135,7 +137,7 @@ impl Disks {
 
     /// Returns the default on a node with one disk.
     pub(super) fn with_state<T: Default>(&self, act: impl FnOnce(&mut State) -> T) -> T {
-        self.engines().disk_state().map(|mut state| act(&mut state)).unwrap_or_default()
+        self.engines().disks.state().map(|mut state| act(&mut state)).unwrap_or_default()
     }
 
     fn end_moves(&self, round: &Round<'_>, mover: &mut Mover, now: Monotonic) {
@@ -252,7 +254,8 @@ impl Disks {
                 free.map(movable).collect()
             });
             // A soft-deleted topic is erased when its space is needed.
-            movable.retain(|it| self.table.is_assigned(it.log) && self.blocker(it.log, round, mover).is_none());
+            movable
+                .retain(|it| self.table.assignments.contains(it.log) && self.blocker(it.log, round, mover).is_none());
             let chosen = imbalance.choose(movable);
             if chosen.is_empty() {
                 continue;

@@ -55,7 +55,7 @@ impl Disks {
     /// Returns when the orders so far are durable.
     pub async fn record(&self) -> Result<(), String> {
         self.has_order.notify_one();
-        let recorded = self.engines().record_disks(None).await;
+        let recorded = self.engines().disks.record(None).await;
         recorded.map_err(|why| {
             format!("{DISKS} in the data directory cannot be written, so a restart may undo this: {why}")
         })
@@ -66,13 +66,13 @@ impl Disks {
     pub fn move_to(&self, id: LogId, path: &str) -> Result<(), Refusal> {
         let (_, number) = self.find(path).map_err(|_| Refusal::UnknownDisk)?;
         let number = number.ok_or(Refusal::Offline)?;
-        let Some((_, image)) = self.engines().metadata() else { return Err(Refusal::NotHere) };
+        let Some((_, image)) = self.engines().owner.metadata() else { return Err(Refusal::NotHere) };
         let topic = image.topic_by_id(id.topic).filter(|topic| topic.partition(id.partition).is_some());
         let Some(topic) = topic else { return Err(Refusal::NotHere) };
-        let is_here = self.table.is_assigned(id);
+        let is_here = self.table.assignments.contains(id);
         let is_there = is_here && Path::new(&self.path_of(id)) == Path::new(path);
-        let cordoned = self.engines().cordoned();
-        let (is_online, is_cordoned) = match self.engines().disk_state() {
+        let cordoned = self.engines().owner.cordoned();
+        let (is_online, is_cordoned) = match self.engines().disks.state() {
             Some(state) => (state.is_online(number), state.is_cordoned(number, &cordoned)),
             None => (true, is_among(path, &cordoned)),
         };
@@ -112,7 +112,7 @@ impl Disks {
 
     /// The partitions of which only this disk is known to have all committed records.
     pub fn only_copies(&self, path: &str) -> Result<Vec<String>, String> {
-        let (Some(number), Some((_, image))) = (self.find(path)?.1, self.engines().metadata()) else {
+        let (Some(number), Some((_, image))) = (self.find(path)?.1, self.engines().owner.metadata()) else {
             return Ok(Vec::new());
         };
         let on_disk = self.with_state(|state| Vec::from_iter(state.locations.on(number)));
@@ -186,7 +186,7 @@ impl Disks {
             Some(DATA_DIRECTORY) => {
                 Err(format!("{path} is the data directory, which has the metadata. It can only be drained"))
             }
-            Some(number) => self.engines().disk_state().map_or(Ok(()), |state| check_unused(&state, path, number)),
+            Some(number) => self.engines().disks.state().map_or(Ok(()), |state| check_unused(&state, path, number)),
         }
     }
 
@@ -205,7 +205,7 @@ impl Disks {
             self.check_loss(path, gives_up)?;
         }
         let engine = {
-            let Some(mut state) = self.engines().disk_state() else { return Ok(()) };
+            let Some(mut state) = self.engines().disks.state() else { return Ok(()) };
             check_unused(&state, path, number)?;
             state.remove(number).and_then(|disk| disk.engine)
         };

@@ -84,7 +84,7 @@ impl Disks {
     /// Deletes the redundant former logs in a location, or begins their redundancy checks. Returns whether space may be
     /// freed without a loss.
     pub async fn frees_space(&self, location: &LogLocation) -> bool {
-        let former = self.engines().disk_state().map(|state| state.former.clone()).unwrap_or_default();
+        let former = self.engines().disks.state().map(|state| state.former.clone()).unwrap_or_default();
         let mut frees_space = self.table.quarantine.may_free_space(location);
         for (id, _) in former.into_iter().filter(|(_, number)| location.disk() == Some(*number)).take(VISITS_MAX) {
             frees_space |= match self.advance(id, None, None).await {
@@ -131,7 +131,7 @@ impl Disks {
     /// See [`Self::work`] for the result.
     pub async fn refill(&self, image: &Image, stuck: &mut BTreeMap<Number, String>) -> Vec<Request> {
         let mut ended = self.with_state(|state| Vec::from_iter(state.refills.keys().copied()));
-        ended.retain(|id| !self.table.is_assigned(*id) || self.is_complete(image, *id));
+        ended.retain(|id| !self.table.assignments.contains(*id) || self.is_complete(image, *id));
         let now = self.table.runtime().monotonic();
         let mut due = self.with_state(|state| {
             state.refills.retain(|id, _| !ended.contains(id));
@@ -142,7 +142,7 @@ impl Disks {
             Vec::from_iter(all.filter(|id| state.has_waited(*id, now, self.refill_after)))
         });
         due.retain(|id| self.table.is_out_of_service(*id));
-        let cordoned = self.engines().cordoned();
+        let cordoned = self.engines().owner.cordoned();
         let mut counted_on = Vec::new();
         let mut offered = Vec::new();
         for id in due {

@@ -167,13 +167,13 @@ impl State {
 impl Disks {
     /// The data directory comes first.
     pub fn report(&self) -> Vec<DiskReport> {
-        let cordoned = self.engines().cordoned();
-        let assigned = self.table.assigned_logs();
+        let cordoned = self.engines().owner.cordoned();
+        let assigned = self.table.assignments.logs();
         let mut soft_deleted = self.table.soft_deleted.logs();
         // The log of a restored topic stays among them until it is open.
         soft_deleted.retain(|id| assigned.binary_search(id).is_err());
         let replicas = assigned.into_iter().chain(soft_deleted.iter().copied());
-        let Some(mut all) = self.engines().disk_state().map(|state| state.rows_for_report(&self.data_dir, &cordoned))
+        let Some(mut all) = self.engines().disks.state().map(|state| state.rows_for_report(&self.data_dir, &cordoned))
         else {
             let usage = self.engines().usage();
             let replicas = Vec::from_iter(replicas);
@@ -227,7 +227,7 @@ impl Disks {
                 .map(|disk| disk.set_aside.clone())
                 .unwrap_or_default()
         });
-        let strays = self.engines().strays().into_iter().map(|(id, _)| id);
+        let strays = self.engines().owner.strays().into_iter().map(|(id, _)| id);
         let here = strays.filter(|id| Copies::of(self.engines(), *id).listed().contains(&LogLocation::Disk(number)));
         folders.extend(here.map(|id| id.to_string()));
         folders.extend(self.table.totals().removed.has_files_on(number).then(|| removed::DIRECTORY.to_owned()));
@@ -242,7 +242,7 @@ impl Disks {
 
     /// The running moves that have not handed over, and the ordered ones that wait.
     pub fn moves(&self) -> Vec<MoveReport> {
-        let cordoned = self.engines().cordoned();
+        let cordoned = self.engines().owner.cordoned();
         let wanted = self.with_state(|state| {
             Vec::from_iter(state.locations.iter().filter_map(|(id, _)| state.move_for_report(id, &cordoned)))
         });

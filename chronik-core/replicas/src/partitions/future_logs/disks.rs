@@ -14,10 +14,10 @@ impl Task {
     pub(super) fn check_space(&self) -> Result<(), Stopped> {
         let engines = &self.all.engines;
         let min = self.all.free_bytes_min.load(Ordering::Relaxed);
-        match self.target.as_ref().and_then(|target| engines.is_nearly_full(target)) {
+        match self.target.as_ref().and_then(|target| engines.disks.is_nearly_full(target)) {
             Some(true) => Err(Stopped::Failed("the disk of the copy is nearly full: free up space".into())),
             Some(false) => Ok(()),
-            None => match engines.default_device() {
+            None => match engines.registry.default_device() {
                 Some((_, free)) if free < min => Err(Stopped::Failed(format!(
                     "the disk has {free} free bytes, and future and shadow logs leave {min} (16 times storage.segment.free_bytes_min): \
                      free up space"
@@ -43,7 +43,7 @@ impl Task {
                 Ok(Err(why)) => return Err(why.into()),
                 Err(_) => {}
             }
-            if self.all.engines.is_nearly_full(&serving.location) == Some(true)
+            if self.all.engines.disks.is_nearly_full(&serving.location) == Some(true)
                 || cannot_store_role(&*serving.log).await
             {
                 return Ok(false);
@@ -75,7 +75,7 @@ impl Task {
         let runtime = &self.all.runtime;
         while self.changes_disk && bytes > 0 {
             let now = runtime.monotonic();
-            let granted = self.all.engines.disk_state().map_or(Ok(bytes), |mut state| state.rate.ask(now, bytes));
+            let granted = self.all.engines.disks.state().map_or(Ok(bytes), |mut state| state.rate.ask(now, bytes));
             match granted {
                 Ok(granted) => bytes -= granted,
                 Err(retry_at) => runtime.sleep_until(retry_at).await,

@@ -137,7 +137,7 @@ impl Task {
                 "it cannot replace segments, which compaction needs: try it on a topic with cleanup.policy=delete"
                     .into(),
             )),
-            None if self.all.engines.replaces_segments(second.location.engine()) => Ok(()),
+            None if self.all.engines.registry.replaces_segments(second.location.engine()) => Ok(()),
             // The next attempt copies the log again from the first difference.
             None => Err(Stopped::Outdated),
         }

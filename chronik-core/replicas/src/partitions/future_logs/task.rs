@@ -107,7 +107,7 @@ async fn run(all: Arc<FutureLogs>, id: LogId) {
         if let Err(Stopped::Damaged(offset, _)) = &outcome
             && let Some(partition) = task.partition()
         {
-            partition.report_unreadable(*offset);
+            partition.health.report_unreadable(*offset);
         }
         if let Err(Stopped::Failed(why) | Stopped::Damaged(_, why)) = outcome {
             task.failed(&wanted, &log, why).await;
@@ -153,7 +153,7 @@ impl Task {
 
     /// Checks that the work is still wanted, and returns the topic's engine. That may change without interrupting a move.
     pub(super) fn check(&self, wanted: &Wanted, log: &PairedLog) -> Result<String, Stopped> {
-        let is_cancelled = self.changes_disk && self.all.engines.move_target(self.id) != self.target;
+        let is_cancelled = self.changes_disk && self.all.engines.disks.move_target(self.id) != self.target;
         let now = self.wanted().filter(|now| now.second == wanted.second && !log.is_retired() && !is_cancelled);
         now.map(|now| now.storage).ok_or(Stopped::Outdated)
     }
@@ -173,7 +173,7 @@ impl Task {
         self.begin(wanted, shadow);
         let location = match other_engine {
             Some(engine) => Some(Copies::of(&engines, self.id).location_for_log(engine).map_err(failed)?),
-            None => engines.move_target(self.id).filter(|target| *target != serving && shadow.is_none()),
+            None => engines.disks.move_target(self.id).filter(|target| *target != serving && shadow.is_none()),
         };
         self.changes_disk = location.is_some() && other_engine.is_none();
         self.target.clone_from(&location);
@@ -270,7 +270,7 @@ impl Task {
 
     async fn move_to_built_in(&mut self, wanted: &Wanted, log: &PairedLog) -> Result<(), Stopped> {
         let engines = &self.all.engines;
-        if engines.stored(BUILT_IN).is_none_or(|it| it.survives != Survives::PowerLoss) {
+        if engines.registry.stored(BUILT_IN).is_none_or(|it| it.survives != Survives::PowerLoss) {
             return Err(Stopped::Failed("this broker has no data directory".into()));
         }
         let location = Copies::of(engines, self.id)
@@ -489,7 +489,7 @@ impl Task {
             return self.update_progress(|progress| progress.phase = Phase::Copying);
         }
         self.record_move_failure((!is_in_own_engine()).then(|| why.clone()));
-        self.all.engines.record_failed_move(self.id, &why);
+        self.all.engines.disks.record_failed_move(self.id, &why);
         let (topic, partition, mut is_new) = (&wanted.topic, self.id.partition, false);
         self.update_progress(|progress| {
             progress.phase = Phase::Failed;

@@ -140,7 +140,7 @@ pub async fn run(
         while running.len() < VISITS_MAX
             && let Some((id, mut known, retains)) = schedule.begin()
         {
-            let partition = table.get(id.topic, id.partition).inspect(|partition| partition.begin_maintenance());
+            let partition = table.get(id.topic, id.partition).inspect(|partition| partition.listed.begin_maintenance());
             let Some(partition) = partition.filter(|partition| !partition.is_closed()) else {
                 schedule.forget(id);
                 totals.failures.end(id);

@@ -70,7 +70,7 @@ impl Visit<'_> {
         // A full disk may have refused the markers.
         partition.end_after_restore();
         let expires_at = self.forget_producers(known, now);
-        known.unsaved.record(partition.uncheckpointed_bytes(), now.monotonic);
+        known.unsaved.record(partition.checkpointer.uncheckpointed_bytes(), now.monotonic);
         if known.retry_at.is_none_or(|at| at <= now.monotonic) {
             known.retry_at = self.report(self.trim_and_save(known, now).await, now.monotonic);
         }
@@ -85,10 +85,10 @@ impl Visit<'_> {
     async fn trim_and_save(&self, known: &mut Known, now: Now) -> Result<(), WalError> {
         let partition = &self.partition;
         if let Some(start) = partition.take_failed_trim() {
-            partition.trim_after_leader(start).await.inspect_err(|_| partition.record_failed_trim())?;
+            partition.trim_after_leader(start).await.inspect_err(|_| partition.listed.record_failed_trim())?;
         }
         let retained = retain_if_outdated((partition, &self.table.soft_deleted), &self.rules, known, now.wall).await;
-        known.unsaved.record(partition.uncheckpointed_bytes(), now.monotonic);
+        known.unsaved.record(partition.checkpointer.uncheckpointed_bytes(), now.monotonic);
         // A checkpoint also stores the high watermark: at the next start, a log that ends below it has lost committed records.
         if known.unsaved.due_at(self.unsaved).is_some_and(|at| at <= now.monotonic)
             && partition.save_checkpoint().await?

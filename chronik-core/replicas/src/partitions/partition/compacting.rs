@@ -11,7 +11,6 @@ use chronik_core::pending::Pending;
 use chronik_core::wal::WalError;
 use chronik_runtime::lock;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 /// While this exists, followers that lack the tombstones cannot attach.
 pub(crate) struct TombstoneRemoval(Arc<Partition>);
@@ -23,21 +22,10 @@ impl Drop for TombstoneRemoval {
 }
 
 impl Partition {
-    /// Up to where the log was compacted; `None` if it was truncated since [`Partition::truncations`] had this value.
-    pub async fn compacted(&self, truncations: u64) -> Result<Option<Progress>, WalError> {
-        // A truncation changes the stored value.
-        let _guard = self.saving.lock().await;
-        if self.truncations() != truncations {
-            return Ok(None);
-        }
-        let saved = Pending::start(|done| self.log.meta_get(progress::META_KEY, done)).await?;
-        Ok(Some(saved.as_deref().and_then(Progress::decode).unwrap_or_default()))
-    }
-
-    /// Stores up to where the log was compacted, unless it was truncated since [`Partition::truncations`] had this value.
+    /// Stores up to where the log was compacted, unless it was truncated since [`super::Checkpointer::truncations`] had this value.
     pub(crate) async fn save_compacted(&self, progress: Progress, truncations: u64) -> Result<(), WalError> {
-        let _guard = self.saving.lock().await;
-        if self.truncations() != truncations || self.is_closed() {
+        let _guard = self.checkpointer.saving.lock().await;
+        if self.checkpointer.truncations() != truncations || self.is_closed() {
             return Ok(());
         }
         let entries = vec![(progress::META_KEY.to_owned(), Some(Bytes::from(progress.encode())))];
@@ -46,19 +34,19 @@ impl Partition {
 
     /// Whether the nodes store and exchange the end of the removed tombstones.
     pub(super) fn records_tombstone_removals(&self) -> bool {
-        self.engines().is_some_and(|engines| engines.has_release(RELEASE_0_6))
+        self.totals().engines().is_some_and(|engines| engines.owner.has_release(RELEASE_0_6))
     }
 
     /// Whether this log, or one of which it is a copy, may have removed records that those from this offset on replace.
     pub(super) fn may_be_compacted_beyond(&self, offset: Offset) -> bool {
-        let image = self.engines().and_then(|engines| engines.metadata()).map(|(_, image)| image);
+        let image = self.totals().engines().and_then(|engines| engines.owner.metadata()).map(|(_, image)| image);
         let topic = image.as_ref().and_then(|image| image.topic_by_id(self.id.topic));
         topic.is_some_and(|topic| topic.config.cleanup_policy.compact) && offset < self.stored_status().high_watermark
     }
 
     /// Tombstones and markers from this offset on must stay for another replica.
     pub(crate) fn tombstones_needed_from(&self) -> Option<Offset> {
-        let image = self.engines().and_then(|engines| engines.metadata()).map(|(_, image)| image);
+        let image = self.totals().engines().and_then(|engines| engines.owner.metadata()).map(|(_, image)| image);
         let state = image.as_ref().and_then(|image| image.partition(self.id.topic, self.id.partition));
         // Such a replica would not learn that it has missed one.
         if state.is_some_and(|state| state.isr.len() < state.replicas.len()) && !self.records_tombstone_removals() {
@@ -68,7 +56,7 @@ impl Partition {
     }
 
     /// Stores what a compaction will remove. Keep the result until its segments are replaced. Returns `None` if the log was
-    /// truncated since [`Partition::truncations`] had this value: the tombstones and markers must stay then.
+    /// truncated since [`super::Checkpointer::truncations`] had this value: the tombstones and markers must stay then.
     pub(crate) async fn begin_tombstone_removal(
         self: &Arc<Self>,
         mut removal: Removal,
@@ -79,20 +67,16 @@ impl Partition {
         }
         let guard = TombstoneRemoval(self.clone());
         // After a truncation, other markers may have these offsets. The driver's state changes later than this number.
-        let begun = self
-            .change(|driver, _| (self.truncations() == truncations).then(|| driver.begin_tombstone_removal(&removal)));
+        let begun = self.change(|driver, _| {
+            (self.checkpointer.truncations() == truncations).then(|| driver.begin_tombstone_removal(&removal))
+        });
         // A truncation restores the state from the stored checkpoint.
         let is_stored = begun.is_some() && self.save_checkpoint().await?;
-        Ok((is_stored && self.truncations() == truncations && !self.is_closed()).then_some(guard))
-    }
-
-    /// The number of truncations of the log's end since it was opened.
-    pub fn truncations(&self) -> u64 {
-        self.truncations.load(Ordering::Acquire)
+        Ok((is_stored && self.checkpointer.truncations() == truncations && !self.is_closed()).then_some(guard))
     }
 
     fn paired_log(&self) -> Option<Arc<PairedLog>> {
-        self.engines()?.paired_log(self.id)
+        self.totals().engines()?.paired_log(self.id)
     }
 
     /// Changes when another storage engine begins to serve the log, whose segments end at other offsets.

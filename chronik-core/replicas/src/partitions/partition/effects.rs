@@ -78,13 +78,13 @@ impl Partition {
                     self.context.runtime.spawn(async move {
                         if partition.trim_after_leader(upto).await.is_err() {
                             // The maintenance repeats it, and reports the reason.
-                            partition.record_failed_trim();
+                            partition.listed.record_failed_trim();
                         }
                     });
                 }
                 HostEffect::Failed { cause: WalError::Failed(_) | WalError::Closed } if self.log.is_superseded() => {
                     wake = true;
-                    self.list_as_offline();
+                    self.listed.list_as_offline();
                     tracing::info!(
                         topic = self.topic,
                         partition = self.id.partition,
@@ -95,9 +95,9 @@ impl Partition {
                     wake = true;
                     let is_damaged = matches!(cause, WalError::Corrupt { .. });
                     if is_damaged {
-                        self.set_damaged();
+                        self.health.set_damaged();
                     }
-                    self.list_as_offline();
+                    self.listed.list_as_offline();
                     let message = match is_damaged {
                         true => "the partition's log is damaged: this replica is offline",
                         false => {
@@ -115,8 +115,8 @@ impl Partition {
                 HostEffect::Offline(_) if self.is_closed() => wake = true,
                 HostEffect::Offline(why @ Offline::Stale { .. }) => {
                     wake = true;
-                    self.stale.store(true, Ordering::Release);
-                    self.list_as_offline();
+                    self.health.set_stale();
+                    self.listed.list_as_offline();
                     tracing::warn!(
                         topic = self.topic,
                         partition = self.id.partition,
@@ -138,22 +138,26 @@ impl Partition {
         }
         if wake {
             self.wake_watchers();
-            self.list_watermark();
+            self.listed.list_watermark();
         }
     }
 
     /// See [`crate::engines::Engines::unless_disk_fails`].
     pub async fn unless_disk_fails<T>(&self, work: impl Future<Output = T>) -> Result<T, WalError> {
         let work = std::pin::pin!(work);
-        match self.engines() {
+        match self.totals().engines() {
             Some(engines) => engines.unless_disk_fails(self.id, work).await,
             None => Ok(work.await),
         }
     }
 
     pub(super) fn report_no_space(&self) {
-        self.context.totals.refusing.add_once(self.id, &self.has_refused);
-        if self.engines().is_none_or(|engines| engines.record_refusal(self.id, self.context.runtime.monotonic())) {
+        self.listed.list_as_refusing();
+        if self
+            .totals()
+            .engines()
+            .is_none_or(|engines| engines.record_refusal(self.id, self.context.runtime.monotonic()))
+        {
             self.context.no_space.notify_one();
         }
     }

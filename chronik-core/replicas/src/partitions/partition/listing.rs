@@ -1,20 +1,31 @@
 //! Enters a replica in the lists and totals of its node.
 
 use super::{Partition, Waiter};
+use crate::partitions::totals::Totals;
 use chronik_core::driver::PartitionDriver;
+use chronik_core::ids::LogId;
 use chronik_core::ids::Offset;
 use chronik_core::partition::watermark::StoredWatermark;
 use chronik_core::time::Monotonic;
 use chronik_core::time::Timestamp;
 use chronik_runtime::lock;
+use std::sync::Arc;
 use std::sync::TryLockError;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-#[derive(Default)]
-pub(super) struct Listed {
+/// In which lists of its node a replica is. It has only atomic values, so it is read without the driver's lock.
+pub struct Listed {
+    id: LogId,
+    totals: Arc<Totals>,
+    /// The log has failed, or the replica was still offline after its log was reopened.
+    pub(super) may_be_offline: AtomicBool,
+    /// The log has refused records because there is no free space.
+    has_refused: AtomicBool,
+    /// The follower has not deleted what its leader has deleted.
+    has_trim_failed: AtomicBool,
     as_changed: AtomicBool,
     as_unsettled: AtomicBool,
     as_waiting: AtomicBool,
@@ -24,50 +35,111 @@ pub(super) struct Listed {
     /// See [`chronik_core::outlier::release`].
     is_released: AtomicBool,
     /// One timer repeats the failed reads for all followers.
-    pub retries_reads: AtomicBool,
+    pub(super) retries_reads: AtomicBool,
     /// Its part of the node's producers. Changed under the driver's lock.
     producers: AtomicUsize,
 }
 
-impl Partition {
+impl Listed {
+    pub(super) fn new(id: LogId, totals: Arc<Totals>) -> Self {
+        let (may_be_offline, has_refused, has_trim_failed, is_released, retries_reads) = Default::default();
+        let (as_changed, as_unsettled, as_waiting, for_watermark, waits_since_us, producers) = Default::default();
+        Self {
+            id,
+            totals,
+            may_be_offline,
+            has_refused,
+            has_trim_failed,
+            as_changed,
+            as_unsettled,
+            as_waiting,
+            for_watermark,
+            waits_since_us,
+            is_released,
+            retries_reads,
+            producers,
+        }
+    }
+
+    pub(super) fn list_as_refusing(&self) {
+        self.totals.refusing.add_once(self.id, &self.has_refused);
+    }
+
     /// Called under the driver's lock after each change. A busy replica takes a list's lock once for each round of that list.
-    pub(super) fn update_lists(&self, driver: &PartitionDriver<Waiter>) {
+    pub(super) fn update(&self, driver: &PartitionDriver<Waiter>, closed: &AtomicBool) {
         self.wake_maintenance();
-        if !self.listed.as_unsettled.load(Ordering::Relaxed) && !driver.is_settled() {
-            self.context.totals.unsettled.add_once(self.id, &self.listed.as_unsettled);
+        if !self.as_unsettled.load(Ordering::Relaxed) && !driver.is_settled() {
+            self.totals.unsettled.add_once(self.id, &self.as_unsettled);
         }
         let since_us = driver.waits_since().map_or(0, |since| since.0.as_micros() as u64);
-        if self.listed.waits_since_us.load(Ordering::Relaxed) != since_us {
-            self.listed.waits_since_us.store(since_us, Ordering::SeqCst);
-            self.context.totals.waiting.add_once(self.id, &self.listed.as_waiting);
+        if self.waits_since_us.load(Ordering::Relaxed) != since_us {
+            self.waits_since_us.store(since_us, Ordering::SeqCst);
+            self.totals.waiting.add_once(self.id, &self.as_waiting);
         }
-        self.count_producers(driver);
+        self.count_producers(driver, closed);
     }
 
     /// Since when the replica waits for its log. It is listed again while it does.
     pub(crate) fn check_wait(&self) -> Option<Monotonic> {
-        self.listed.as_waiting.store(false, Ordering::SeqCst);
-        let since_us = Some(self.listed.waits_since_us.load(Ordering::SeqCst)).filter(|us| *us > 0)?;
-        self.context.totals.waiting.add_once(self.id, &self.listed.as_waiting);
+        self.as_waiting.store(false, Ordering::SeqCst);
+        let since_us = Some(self.waits_since_us.load(Ordering::SeqCst)).filter(|us| *us > 0)?;
+        self.totals.waiting.add_once(self.id, &self.as_waiting);
         Some(Monotonic(Duration::from_micros(since_us)))
     }
 
     /// Whether another replica may lead, although the metadata names this one.
     pub fn is_released(&self) -> bool {
-        self.listed.is_released.load(Ordering::Relaxed)
+        self.is_released.load(Ordering::Relaxed)
     }
 
     pub fn set_released(&self, is_released: bool) {
-        self.listed.is_released.store(is_released, Ordering::Relaxed);
+        self.is_released.store(is_released, Ordering::Relaxed);
     }
 
-    fn count_producers(&self, driver: &PartitionDriver<Waiter>) {
-        let count = if self.is_closed() { 0 } else { driver.producers().len() };
-        if self.listed.producers.load(Ordering::Relaxed) != count {
-            self.context.totals.producers.replace(self.listed.producers.swap(count, Ordering::Relaxed), count);
+    fn count_producers(&self, driver: &PartitionDriver<Waiter>, closed: &AtomicBool) {
+        let count = if closed.load(Ordering::Acquire) { 0 } else { driver.producers().len() };
+        if self.producers.load(Ordering::Relaxed) != count {
+            self.totals.producers.replace(self.producers.swap(count, Ordering::Relaxed), count);
         }
     }
 
+    /// The maintenance visits this replica in its next round.
+    pub fn wake_maintenance(&self) {
+        self.totals.changed.add_once(self.id, &self.as_changed);
+    }
+
+    /// Later changes cause another visit.
+    pub(in crate::partitions) fn begin_maintenance(&self) {
+        self.as_changed.store(false, Ordering::SeqCst);
+    }
+
+    /// The high watermark may have changed.
+    pub(in crate::partitions) fn list_watermark(&self) {
+        self.totals.watermarks.list(self.id, &self.for_watermark);
+    }
+
+    pub(super) fn list_as_offline(&self) {
+        self.may_be_offline.store(true, Ordering::Release);
+        self.totals.offline.add(self.id);
+    }
+
+    /// Whether the replica may be offline. Cheaper than [`Partition::is_offline`].
+    pub(crate) fn may_be_offline(&self) -> bool {
+        self.may_be_offline.load(Ordering::Acquire)
+    }
+
+    pub(in crate::partitions) fn record_failed_trim(&self) {
+        self.has_trim_failed.store(true, Ordering::SeqCst);
+        self.wake_maintenance();
+    }
+
+    /// Whether the log has refused records for lack of space since the last call.
+    pub fn take_refusal(&self) -> bool {
+        self.has_refused.swap(false, Ordering::Relaxed)
+    }
+}
+
+impl Partition {
     /// Ends a check of the in-sync set. The replica is listed again, unless it is settled.
     pub fn end_in_sync_check(&self) {
         let mut driver = lock(&self.driver);
@@ -76,21 +148,6 @@ impl Partition {
         if !is_settled {
             self.context.totals.unsettled.add(self.id);
         }
-    }
-
-    /// The maintenance visits this replica in its next round.
-    pub fn wake_maintenance(&self) {
-        self.context.totals.changed.add_once(self.id, &self.listed.as_changed);
-    }
-
-    /// Later changes cause another visit.
-    pub(in crate::partitions) fn begin_maintenance(&self) {
-        self.listed.as_changed.store(false, Ordering::SeqCst);
-    }
-
-    /// The high watermark may have changed.
-    pub(in crate::partitions) fn list_watermark(&self) {
-        self.context.totals.watermarks.list(self.id, &self.listed.for_watermark);
     }
 
     /// The high watermark to store. A later change lists the replica again. Pending while the driver is locked, since an
@@ -109,11 +166,6 @@ impl Partition {
         Poll::Ready(epochs.and_then(|epochs| StoredWatermark::of(driver.status().high_watermark, epochs)))
     }
 
-    pub(super) fn list_as_offline(&self) {
-        self.may_be_offline.store(true, Ordering::Release);
-        self.context.totals.offline.add(self.id);
-    }
-
     pub fn expire_producers(&self, horizon: Timestamp, count_max: usize) {
         self.remove_producers(|driver| driver.expire_producers(horizon, count_max));
     }
@@ -129,7 +181,7 @@ impl Partition {
         remove(&mut driver);
         // Without a new checkpoint, they would return at the next start.
         self.add_uncheckpointed((before - driver.producers().len()) as u64);
-        self.count_producers(&driver);
+        self.listed.count_producers(&driver, &self.closed);
     }
 
     /// The earliest last append of the producers without an open transaction.
@@ -140,11 +192,9 @@ impl Partition {
 
     /// The leader's log start, if this follower has failed to delete the records below it.
     pub(in crate::partitions) fn take_failed_trim(&self) -> Option<Offset> {
-        self.has_trim_failed.swap(false, Ordering::SeqCst).then(|| lock(&self.driver).follower()?.wanted_start())?
-    }
-
-    pub(in crate::partitions) fn record_failed_trim(&self) {
-        self.has_trim_failed.store(true, Ordering::SeqCst);
-        self.wake_maintenance();
+        self.listed
+            .has_trim_failed
+            .swap(false, Ordering::SeqCst)
+            .then(|| lock(&self.driver).follower()?.wanted_start())?
     }
 }

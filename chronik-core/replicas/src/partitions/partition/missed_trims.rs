@@ -22,7 +22,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(30);
 
 impl Partition {
     pub(in crate::partitions) async fn trim_after_leader(self: &Arc<Self>, upto: Offset) -> Result<(), WalError> {
-        let Some(pointer) = self.tier() else { return self.trim(upto).await.map(drop) };
+        let Some(pointer) = self.tier.pointer() else { return self.trim(upto).await.map(drop) };
         let starts = lock(&self.driver).follower().map(|follower| (follower.wanted_start(), follower.missed_start()));
         let (wanted, missed) = starts.unwrap_or_default();
         if wanted.is_none_or(|wanted| wanted < upto) {
@@ -32,7 +32,7 @@ impl Partition {
         if missed.is_none_or(|missed| missed <= pointer.start) {
             return self.trim(upto).await.map(drop);
         }
-        if !self.trims().reads_missed.swap(true, Ordering::SeqCst) {
+        if !self.tier.trims().reads_missed.swap(true, Ordering::SeqCst) {
             self.runtime().spawn(trim_missed(Arc::downgrade(self), self.runtime().clone()));
         }
         // Records below the partition's start need no object.
@@ -45,7 +45,7 @@ impl Partition {
 
     /// False if this replica may have records that the other replicas have deleted, and that the store has lost.
     pub(in crate::partitions) fn has_followed_trims(&self) -> bool {
-        let is_trim_waiting = lock(&self.trims().waiting).is_some();
+        let is_trim_waiting = lock(&self.tier.trims().waiting).is_some();
         let driver = lock(&self.driver);
         match driver.follower() {
             Some(follower) => follower.has_followed_trims(),
@@ -55,7 +55,7 @@ impl Partition {
 
     /// The local records that the leader has uploaded and deleted while this follower was away.
     fn missed_trim(&self) -> Option<Range<Offset>> {
-        let tier = self.tier().filter(|_| !self.is_closed())?;
+        let tier = self.tier.pointer().filter(|_| !self.is_closed())?;
         let missed = lock(&self.driver).follower()?.missed_start()?;
         (missed > tier.start).then(|| self.log.state().start..missed)
     }
@@ -70,9 +70,9 @@ async fn trim_missed(replica: Weak<Partition>, runtime: Runtime) {
             if let Some(uploads) = uploads {
                 uploads.forget_missed_trim(partition.id);
             }
-            partition.trims().reads_missed.store(false, Ordering::SeqCst);
+            partition.tier.trims().reads_missed.store(false, Ordering::SeqCst);
             // The maintenance makes the trims that the leader has asked for meanwhile.
-            return partition.record_failed_trim();
+            return partition.listed.record_failed_trim();
         };
         let (id, topic) = (partition.id, partition.topic().to_owned());
         drop(partition);

@@ -1,8 +1,7 @@
 //! A replica whose log has failed or is damaged, or that cannot follow its leader.
 
 use super::Partition;
-use crate::partitions::damage::{DamageList, repairable};
-use chronik_core::driver::ReplicaStatus;
+use crate::partitions::damage::repairable;
 use chronik_core::driver::reopening::{ConfirmedState, OfflineUntil};
 use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::metadata::Image;
@@ -22,19 +21,14 @@ impl Partition {
         lock(&self.driver).has_failed()
     }
 
-    /// Whether the replica may be offline. Cheaper than [`Self::is_offline`].
-    pub(crate) fn may_be_offline(&self) -> bool {
-        self.may_be_offline.load(Ordering::Acquire)
-    }
-
     /// Whether the replica reports itself as offline to the controller.
     pub fn is_offline(&self) -> bool {
-        if !self.may_be_offline() {
+        if !self.listed.may_be_offline() {
             return false;
         }
         let mut driver = lock(&self.driver);
         let is_offline = driver.is_offline();
-        self.may_be_offline.store(is_offline, Ordering::Release);
+        self.listed.may_be_offline.store(is_offline, Ordering::Release);
         is_offline
     }
 
@@ -42,7 +36,7 @@ impl Partition {
     pub fn stay_offline(&self, until: OfflineUntil) {
         let mut driver = lock(&self.driver);
         driver.stay_offline(until);
-        self.list_as_offline();
+        self.listed.list_as_offline();
     }
 
     /// The epoch that must end before this replica can have a role again.
@@ -85,25 +79,6 @@ impl Partition {
         lock(&self.driver).promised()
     }
 
-    /// The log has failed because of corrupt data, and would fail again.
-    pub fn is_damaged(&self) -> bool {
-        self.damaged.load(Ordering::Acquire)
-    }
-
-    /// See [`Offline::Stale`].
-    pub(crate) fn is_stale(&self) -> bool {
-        self.stale.load(Ordering::Acquire)
-    }
-
-    /// The replica has failed, and opening its log again would not help.
-    pub fn needs_refill(&self) -> bool {
-        self.is_damaged() || self.is_stale()
-    }
-
-    pub fn set_damaged(&self) {
-        self.damaged.store(true, Ordering::Release);
-    }
-
     /// A read has found corrupt data. It is repaired in the background.
     pub fn found_damaged(self: &Arc<Self>, offset: Offset) {
         self.context.totals.damage.report(self.id, offset, true);
@@ -112,38 +87,18 @@ impl Partition {
         }
     }
 
-    /// The damaged replicas of this node.
-    pub fn damage_list(&self) -> &DamageList {
-        &self.context.totals.damage
-    }
-
-    /// A read has failed. A check shows whether the records are damaged.
-    pub fn report_unreadable(&self, offset: Offset) {
-        self.context.totals.damage.report(self.id, offset, false);
-    }
-
     /// Reports the segments that were missing when the log was opened. An only copy that lacks its first ones begins after them
     /// for clients, so that new consumers get the other records.
     pub(in crate::partitions) fn record_missing_segments(&self, is_only_copy: bool) {
         let missing = joined(repairable(&*self.log).map(|log| log.missing()).unwrap_or_default());
-        missing.iter().for_each(|range| self.report_unreadable(range.start));
+        missing.iter().for_each(|range| self.health.report_unreadable(range.start));
         // A coordinator would serve a part of its state, and the store may have the records.
         let is_skipped = is_only_copy
             && !is_internal(&self.topic)
             && !is_registry(&self.topic, self.id.topic)
-            && self.tier().is_none_or(|tier| !tier.has_records());
+            && self.tier.pointer().is_none_or(|tier| !tier.has_records());
         let first = missing.first().filter(|first| is_skipped && first.start <= self.whole_status().log_start);
-        self.missing_below.store(first.map_or(0, |first| first.end.0), Ordering::Relaxed);
-    }
-
-    /// The status for clients: the log starts after the missing segments.
-    pub(super) fn without_missing(&self, stored: ReplicaStatus) -> ReplicaStatus {
-        let below = Offset(self.missing_below.load(Ordering::Relaxed)).min(stored.high_watermark);
-        ReplicaStatus {
-            log_start: stored.log_start.max(below),
-            last_stable_offset: stored.last_stable_offset.max(below),
-            ..stored
-        }
+        self.health.set_missing_below(first.map_or(Offset::ZERO, |first| first.end));
     }
 
     pub(in crate::partitions) fn clock_behind_until(&self) -> Timestamp {
@@ -161,7 +116,7 @@ impl Partition {
         if self.has_failed() {
             // The log may have failed before this call: a plug-in that returns corrupt data fails in all its
             // operations.
-            self.set_damaged();
+            self.health.set_damaged();
         }
     }
 }

@@ -6,10 +6,11 @@ use chronik_core::driver::ReplicaStatus;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::remote::{Head, Pointer};
 use chronik_core::remote::redundancy::Redundancy;
+use chronik_core::wal::Wal;
 use chronik_runtime::lock;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex, OnceLock, Weak};
 use tokio::sync::Notify;
 
 /// Where a record is read from.
@@ -24,7 +25,7 @@ pub enum Source {
 
 /// Uploaded offsets without records, which a consumer has passed before it had to wait for a download. Its next attempt
 /// begins after them, because their chunks may have been evicted for that download.
-pub(super) struct UploadedGap {
+struct UploadedGap {
     /// See [`Head::generation`].
     generation: i64,
     offsets: Range<Offset>,
@@ -67,13 +68,26 @@ pub trait Uploaded: Send + Sync {
     fn forget_missed_trim(&self, log: LogId);
 }
 
-impl Partition {
-    pub(super) async fn not_redundant_below(&self, upto: Offset) -> Unreadable {
-        let Some(uploads) = self.context.totals.uploads.get().and_then(Weak::upgrade) else {
-            return Unreadable::default();
-        };
-        let state = self.log.state();
-        uploads.unreadable(self.id, state.start..state.end.min(upto)).await
+/// Where the records of a replica are. Its locks are held with no other.
+pub struct TierState {
+    log: Arc<dyn Wal>,
+    pointer: Mutex<Option<Pointer>>,
+    /// Whether there is a pointer. Readable without a lock.
+    is_tiered: AtomicBool,
+    uploaded_gap: Mutex<Option<UploadedGap>>,
+    trims: OnceLock<Arc<Trims>>,
+}
+
+impl TierState {
+    pub(super) fn new(log: Arc<dyn Wal>) -> Self {
+        let (pointer, is_tiered, uploaded_gap, trims) = Default::default();
+        Self { log, pointer, is_tiered, uploaded_gap, trims }
+    }
+
+    fn replace(&self, pointer: Option<Pointer>) -> Option<Pointer> {
+        let before = std::mem::replace(&mut *lock(&self.pointer), pointer);
+        self.is_tiered.store(pointer.is_some(), Ordering::Release);
+        before
     }
 
     /// Only partitions with a remote tier allocate it.
@@ -81,29 +95,9 @@ impl Partition {
         self.trims.get_or_init(Arc::default)
     }
 
-    pub(crate) fn set_tier(&self, tier: Option<Pointer>) {
-        let before = std::mem::replace(&mut *lock(&self.tier), tier);
-        self.is_tiered.store(tier.is_some(), Ordering::Release);
-        if before != tier {
-            self.wake_watchers();
-        }
-    }
-
     /// See [`chronik_core::metadata::Image::tier`]. Takes no lock without a remote tier.
-    pub fn tier(&self) -> Option<Pointer> {
-        if self.is_tiered.load(Ordering::Acquire) { *lock(&self.tier) } else { None }
-    }
-
-    /// Like [`Partition::stored_status`], with the records in the remote tier.
-    pub fn whole_status(&self) -> ReplicaStatus {
-        let local = self.stored_status();
-        let Some(pointer) = self.tier() else { return local };
-        // Only the leader knows that nothing was uploaded below its local start.
-        let is_all_local = local.leads && !pointer.has_records();
-        let log_start = if is_all_local { pointer.start.max(local.log_start) } else { pointer.start };
-        let [log_end, high_watermark, last_stable_offset] =
-            [local.log_end, local.high_watermark, local.last_stable_offset].map(|end| end.max(log_start));
-        ReplicaStatus { log_start, log_end, high_watermark, last_stable_offset, ..local }
+    pub fn pointer(&self) -> Option<Pointer> {
+        if self.is_tiered.load(Ordering::Acquire) { *lock(&self.pointer) } else { None }
     }
 
     /// A read from the local log must ask again when it has the aborted transactions: a trim removes them, too.
@@ -111,7 +105,7 @@ impl Partition {
         if !self.is_tiered.load(Ordering::Acquire) || offset >= self.log.state().start {
             return Source::Local;
         }
-        match self.tier().filter(|pointer| offset >= pointer.start) {
+        match self.pointer().filter(|pointer| offset >= pointer.start) {
             Some(Pointer { head, .. }) if offset < head.end => Source::Remote(head),
             Some(_) => Source::NotYet,
             None => Source::Local,
@@ -136,6 +130,34 @@ impl Partition {
             Some(gap) if gap.generation == head.generation && gap.offsets.contains(&offset) => Some(gap.offsets.end),
             _ => None,
         }
+    }
+}
+
+impl Partition {
+    pub(super) async fn not_redundant_below(&self, upto: Offset) -> Unreadable {
+        let Some(uploads) = self.context.totals.uploads.get().and_then(Weak::upgrade) else {
+            return Unreadable::default();
+        };
+        let state = self.log.state();
+        uploads.unreadable(self.id, state.start..state.end.min(upto)).await
+    }
+
+    pub(crate) fn set_tier(&self, tier: Option<Pointer>) {
+        if self.tier.replace(tier) != tier {
+            self.wake_watchers();
+        }
+    }
+
+    /// Like [`Partition::stored_status`], with the records in the remote tier.
+    pub fn whole_status(&self) -> ReplicaStatus {
+        let local = self.stored_status();
+        let Some(pointer) = self.tier.pointer() else { return local };
+        // Only the leader knows that nothing was uploaded below its local start.
+        let is_all_local = local.leads && !pointer.has_records();
+        let log_start = if is_all_local { pointer.start.max(local.log_start) } else { pointer.start };
+        let [log_end, high_watermark, last_stable_offset] =
+            [local.log_end, local.high_watermark, local.last_stable_offset].map(|end| end.max(log_start));
+        ReplicaStatus { log_start, log_end, high_watermark, last_stable_offset, ..local }
     }
 
     /// See [`chronik_core::driver::PartitionDriver::awaits_repair`].

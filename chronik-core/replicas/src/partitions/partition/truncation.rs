@@ -1,8 +1,6 @@
 //! Truncating, trimming and rolling a partition's log, and the checkpoints that go with it.
 
 use super::{Partition, Unreadable};
-use crate::engines::Engines;
-use crate::engines::checkpoints::Saved;
 use crate::partitions::recovery::{self, RecoverError};
 use crate::partitions::removed::Keeper;
 use bytes::Bytes;
@@ -107,7 +105,7 @@ impl Partition {
             is_kept: true,
             has_markers: false,
         };
-        let engines = self.engines();
+        let engines = self.totals().engines();
         let keeper = engines.as_ref().and_then(|engines| Keeper::new(&self.context.totals.removed, engines));
         let copy = match keeper {
             Some(_) => format!("they are copied to a folder {DIRECTORY} first"),
@@ -127,16 +125,16 @@ impl Partition {
     }
 
     async fn cut_and_recover(&self, cut: Cut) -> Result<Recovered, RecoverError> {
-        let _guard = self.saving.lock().await;
+        let _guard = self.checkpointer.saving.lock().await;
         if self.is_closed() {
             // The log was reopened, and belongs to another `Partition` now.
             return Err(RecoverError::Log(WalError::Closed));
         }
         let log = &self.log;
-        self.truncations.fetch_add(1, Ordering::Release);
+        self.checkpointer.truncations.fetch_add(1, Ordering::Release);
         let cut = self.at_boundary(cut).await;
-        let engines = self.engines();
-        let (saved, mut entries) = (self.saved(engines.as_deref()), Vec::new());
+        let engines = self.totals().engines();
+        let (saved, mut entries) = (self.checkpointer.saved(engines.as_deref()), Vec::new());
         let stored = saved.load().await.map_err(RecoverError::Log)?;
         let mut checkpoint = cut.checkpoint(stored.as_deref());
         let (Cut::From(end) | Cut::All { start: end, .. }) = &cut;
@@ -162,7 +160,7 @@ impl Partition {
         };
         cut.await.map_err(RecoverError::Log)?;
         let recovering = recovery::recover_from(saved).await?;
-        self.add_uncheckpointed(recovering.replayed_bytes().saturating_sub(self.uncheckpointed_bytes()));
+        self.add_uncheckpointed(recovering.replayed_bytes().saturating_sub(self.checkpointer.uncheckpointed_bytes()));
         Ok(recovering.finish(self.context.runtime.wall()))
     }
 
@@ -188,8 +186,8 @@ impl Partition {
             ))),
             // The records that the last checkpoint covers can still be deleted to free space.
             Err(WalError::Full) => {
-                let _guard = self.saving.lock().await;
-                let last = self.saved(self.engines().as_deref()).load().await?;
+                let _guard = self.checkpointer.saving.lock().await;
+                let last = self.checkpointer.saved(self.totals().engines().as_deref()).load().await?;
                 let covered = last.as_deref().and_then(Checkpoint::decode).map_or(Offset::ZERO, |last| last.upto);
                 if covered > self.log.state().start {
                     self.trim_saved(upto.min(covered)).await?;
@@ -236,22 +234,14 @@ impl Partition {
     /// Saves producer state and leader epochs next to the log. Returns `false` if they are unknown, as during a
     /// truncation.
     pub async fn save_checkpoint(&self) -> Result<bool, WalError> {
-        let _guard = self.saving.lock().await;
-        let covered = self.uncheckpointed_bytes();
+        let _guard = self.checkpointer.saving.lock().await;
+        let covered = self.checkpointer.uncheckpointed_bytes();
         let Some(checkpoint) = lock(&self.driver).checkpoint() else { return Ok(false) };
         // Sync first: the log must contain all records that the checkpoint covers.
         Pending::start(|done| self.log.sync(checkpoint.upto, done)).await?;
-        self.saved(self.engines().as_deref()).store(&checkpoint, Vec::new()).await?;
-        self.uncheckpointed_bytes.fetch_sub(covered, Ordering::Relaxed);
+        self.checkpointer.saved(self.totals().engines().as_deref()).store(&checkpoint, Vec::new()).await?;
+        self.checkpointer.uncheckpointed_bytes.fetch_sub(covered, Ordering::Relaxed);
         Ok(true)
-    }
-
-    pub(super) fn engines(&self) -> Option<Arc<Engines>> {
-        self.context.totals.engines.get()?.upgrade()
-    }
-
-    pub(super) fn saved<'a>(&'a self, engines: Option<&'a Engines>) -> Saved<'a> {
-        Saved { log: &*self.log, of: engines.map(|engines| (engines, self.id)) }
     }
 
     /// Finds out whether the log has failed. A replica without appends would not notice, and its log would not be reopened.
@@ -262,23 +252,18 @@ impl Partition {
         }
     }
 
-    /// Bytes appended since the last checkpoint.
-    pub fn uncheckpointed_bytes(&self) -> u64 {
-        self.uncheckpointed_bytes.load(Ordering::Relaxed)
-    }
-
     #[inline]
     pub(in crate::partitions) fn add_uncheckpointed(&self, bytes: u64) {
         if bytes > 0 {
-            self.uncheckpointed_bytes.fetch_add(bytes, Ordering::SeqCst);
-            self.wake_maintenance();
+            self.checkpointer.uncheckpointed_bytes.fetch_add(bytes, Ordering::SeqCst);
+            self.listed.wake_maintenance();
         }
     }
 
     /// Starts a new segment with the next append.
     pub async fn roll(&self) {
         // The guards exclude truncations and appends.
-        let _guard = self.saving.lock().await;
+        let _guard = self.checkpointer.saving.lock().await;
         let _serialised = lock(&self.driver);
         if let Some(segmented) = self.log.segmented() {
             segmented.roll();

@@ -6,8 +6,6 @@ use chronik_core::ids::{LeaderEpoch, Offset};
 use chronik_core::metadata::undo::{Hidden, UndoState};
 use chronik_core::partition::checkpoint::Checkpoint;
 use chronik_core::partition::outcomes::Outcomes;
-use chronik_core::pending::Pending;
-use chronik_core::wal::WalError;
 use chronik_runtime::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -90,34 +88,17 @@ impl Partition {
         }
     }
 
-    /// Whether the log has refused records for lack of space since the last call.
-    pub fn take_refusal(&self) -> bool {
-        self.has_refused.swap(false, Ordering::Relaxed)
-    }
-
-    /// Like [`Partition::close`], if the log stays. Returns the checkpoint for [`Partition::close_log`], and the offset below
+    /// Like [`Partition::close`], if the log stays. Returns the checkpoint for [`super::Checkpointer::close_log`], and the offset below
     /// which other replicas rely on this one.
     pub(in crate::partitions) fn close_to_soft_delete(self: &Arc<Self>) -> (Option<Checkpoint>, Offset) {
         self.closed.store(true, Ordering::Release);
         let last = self.change(|driver, now| {
-            let checkpoint = (self.uncheckpointed_bytes() > 0).then(|| driver.checkpoint()).flatten();
+            let checkpoint = (self.checkpointer.uncheckpointed_bytes() > 0).then(|| driver.checkpoint()).flatten();
             let promised = driver.promised().end;
             driver.close(now);
             (checkpoint, promised)
         });
         self.wake_watchers();
         last
-    }
-
-    /// Syncs and closes the log of a closed replica.
-    pub(in crate::partitions) async fn close_log(&self, checkpoint: Option<Checkpoint>) -> Result<(), WalError> {
-        let _guard = self.saving.lock().await;
-        if let Some(checkpoint) = checkpoint
-            && Pending::start(|done| self.log.sync(checkpoint.upto, done)).await.is_ok()
-        {
-            // Without it, the next opening only takes longer.
-            let _ = self.saved(self.engines().as_deref()).store(&checkpoint, Vec::new()).await;
-        }
-        Pending::start(|done| self.log.close(done)).await
     }
 }

@@ -39,11 +39,11 @@ impl Keeper<'_> {
     /// Compares the replicas that are in sync again.
     pub(crate) async fn check_refills(&self, table: &PartitionTable) {
         let mut refills = lock(&self.removed.refills).clone();
-        for log in refills.keys().filter(|log| !table.is_assigned(**log)) {
+        for log in refills.keys().filter(|log| !table.assignments.contains(**log)) {
             lock(&self.removed.refills).remove(log);
         }
         // Unlike the published image, this one is not older than the assignments.
-        let Some((node, image)) = self.engines.metadata() else { return };
+        let Some((node, image)) = self.engines.owner.metadata() else { return };
         refills.retain(|log, _| image.partition(log.topic, log.partition).is_some_and(|it| it.isr.contains(&node)));
         for (log, Refill { committed, from }) in refills {
             let Some(partition) = table.get(log.topic, log.partition) else { continue };

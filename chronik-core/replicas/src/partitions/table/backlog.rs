@@ -72,7 +72,7 @@ impl PartitionTable {
             let (id, mut backlog) = (wanted.id, lock(&self.backlog));
             backlog.claimed.entry(id).and_modify(|has_changed| *has_changed = true);
             // Before the check: a log that fails later is reopened with this assignment.
-            lock(&self.wanted).insert(id, wanted.clone());
+            self.assignments.insert(wanted.clone());
             let open = self.get(id.topic, id.partition).filter(|_| self.keeps_log(&wanted));
             others.extend(open.as_ref().is_none_or(|open| open.has_failed()).then_some(id));
             if let Some(open) = open {
@@ -84,7 +84,7 @@ impl PartitionTable {
 
     /// Whether an open replica can get this assignment. Otherwise it is opened again.
     fn keeps_log(&self, wanted: &Assignment) -> bool {
-        self.engines.is_own(wanted.id) && !self.must_reach_former_end(wanted)
+        self.engines.is_own(wanted.id) && !self.offline.must_reach_former_end(wanted)
     }
 
     /// The caller holds `assigning`.
@@ -94,13 +94,17 @@ impl PartitionTable {
         let mut waiting = Vec::new();
         for id in ids {
             let _in_order = lock(&self.backlog);
-            let Some(wanted) = lock(&self.wanted).get(&id).cloned() else { continue };
+            let Some(wanted) = self.assignments.get(id) else { continue };
             match self.get(id.topic, id.partition) {
                 Some(_) if !self.keeps_log(&wanted) => {
                     self.remove(id);
                     waiting.push((wanted, Opening::Existing));
                 }
-                Some(open) if open.needs_refill() && self.is_replaced(&wanted) && !self.totals().damage.holds(id) => {
+                Some(open)
+                    if open.health.needs_refill()
+                        && self.offline.is_replaced(&wanted)
+                        && !self.totals().damage.holds(id) =>
+                {
                     waiting.push((wanted, Opening::Replace))
                 }
                 Some(open) => self.apply(&open, wanted),
@@ -116,7 +120,7 @@ impl PartitionTable {
         if let Some(limits) = backlog.first_limits.remove(&id) {
             partition.first_limits.get_or_init(|| limits);
         }
-        let Some(latest) = lock(&self.wanted).get(&id).cloned() else { return };
+        let Some(latest) = self.assignments.get(id) else { return };
         if latest.segment_bytes != opened_with.segment_bytes {
             partition.log().segmented().into_iter().for_each(|log| log.set_segment_bytes(latest.segment_bytes));
         }
@@ -136,7 +140,7 @@ impl PartitionTable {
         partition.record_missing_segments(wanted.is_only_copy);
         partition.apply_role(self.unless_promoted(wanted.id, wanted.role_change));
         // The change may end the reason for which a higher value stays stored.
-        partition.list_watermark();
+        partition.listed.list_watermark();
         partition.end_after_restore();
     }
 
@@ -148,7 +152,7 @@ impl PartitionTable {
     /// Whether a replica that is not open may still be in the backlog.
     pub fn is_being_opened(&self, id: LogId) -> bool {
         let has_task = lock(&self.backlog).has_task;
-        has_task && self.is_assigned(id) && !lock(&self.unopened).contains_key(&id)
+        has_task && self.assignments.contains(id) && !self.offline.is_unopened(id)
     }
 
     /// Deletes replicas that the metadata has removed from this broker, with their logs. A log whose deletion
@@ -171,7 +175,7 @@ impl PartitionTable {
     }
 
     fn remove_for_deletion(&self, id: LogId) {
-        let tiered = self.get(id.topic, id.partition).filter(|partition| partition.tier().is_some());
+        let tiered = self.get(id.topic, id.partition).filter(|partition| partition.tier.pointer().is_some());
         if tiered.is_some_and(|partition| partition.has_followed_trims()) {
             Copies::of(&self.engines, id).record_followed_trims();
         }
@@ -278,7 +282,7 @@ impl PartitionTable {
             if self.is_stopping.load(Ordering::Relaxed) {
                 return;
             }
-            let topic = lock(&self.wanted).get(&id).map_or_else(|| id.topic.to_string(), |wanted| wanted.topic.clone());
+            let topic = self.assignments.get(id).map_or_else(|| id.topic.to_string(), |wanted| wanted.topic);
             let task = self.runtime().tasks().named(TASK).on(&topic, id.partition);
             let outcome = task.attempt(self.assign_latest(vec![id])).await;
             drop(guard);

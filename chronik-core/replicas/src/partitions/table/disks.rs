@@ -22,13 +22,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl PartitionTable {
-    pub(in crate::partitions) fn assigned_logs(&self) -> Vec<LogId> {
-        lock(&self.wanted).keys().copied().collect()
-    }
-
     /// Whether the replica's log has failed, or could not be opened.
     pub(in crate::partitions) fn is_out_of_service(&self, id: LogId) -> bool {
-        let is_unopened = lock(&self.unopened).contains_key(&id);
+        let is_unopened = self.offline.is_unopened(id);
         is_unopened || self.get(id.topic, id.partition).is_some_and(|partition| partition.has_failed())
     }
 
@@ -37,13 +33,13 @@ impl PartitionTable {
     /// a restore does not count on them.
     pub fn offline_or_full(&self, image: &Image) -> Vec<LogId> {
         let mut logs = self.offline();
-        let refusing = self.engines.disk_state().map(|state| Vec::from_iter(state.refusing.keys().copied()));
+        let refusing = self.engines.disks.state().map(|state| Vec::from_iter(state.refusing.keys().copied()));
         let node = self.context.node;
         let has_successor =
             |id: &LogId| image.replica_of(node, *id).is_some_and(|state| state.isr.iter().any(|other| *other != node));
         logs.extend(refusing.into_iter().flatten().filter(has_successor));
-        if self.engines.disk_state().is_some() {
-            logs.extend(self.soft_deleted.logs().into_iter().filter(|id| self.engines.lacks_disk(*id)));
+        if self.engines.disks.state().is_some() {
+            logs.extend(self.soft_deleted.logs().into_iter().filter(|id| self.engines.disks.lacks_disk(*id)));
         }
         logs.sort_unstable();
         logs.dedup();
@@ -53,18 +49,18 @@ impl PartitionTable {
     /// The logs that the next heartbeat reports as offline.
     pub fn report_offline(&self, image: &Image) -> Vec<LogId> {
         let offline = self.offline_or_full(image);
-        lock(&self.offline_reports).report(offline)
+        self.offline.report(offline)
     }
 
     /// Whether the log of a deleted topic is known to be missing, or lacks its disk.
     pub fn lacks_soft_deleted_log(&self, id: LogId) -> bool {
-        self.soft_deleted.is_missing(id) || self.engines.lacks_disk(id)
+        self.soft_deleted.is_missing(id) || self.engines.disks.lacks_disk(id)
     }
 
     /// Lets a replica of an offline disk continue on these, if nothing depends on its records or they are given up.
     pub(in crate::partitions) async fn refill(&self, id: LogId, disks: Vec<Number>, is_given_up: bool) {
         let choose = |wanted: &Assignment| {
-            let is_allowed = if wanted.is_only_copy { is_given_up } else { self.is_replaced(wanted) };
+            let is_allowed = if wanted.is_only_copy { is_given_up } else { self.offline.is_replaced(wanted) };
             let next_epoch = LeaderEpoch(wanted.role_change.epoch.0.saturating_add(1));
             let why = if wanted.is_only_copy { Relocation::GivenUp(next_epoch) } else { Relocation::Refill };
             (is_allowed && self.is_out_of_service(id)).then_some(why)
@@ -93,13 +89,13 @@ impl PartitionTable {
     /// Lets a replica with a promoted log follow another leader, with its log on these disks.
     pub(in crate::partitions) async fn end_promotion(&self, id: LogId, disks: Vec<Number>) {
         let choose =
-            |_: &Assignment| self.engines.disk_state()?.locations.promoted_from(id).map(|_| Relocation::Refill);
+            |_: &Assignment| self.engines.disks.state()?.locations.promoted_from(id).map(|_| Relocation::Refill);
         self.relocate(id, disks, choose, "another node leads, so the promotion of a stale copy has ended").await;
     }
 
     /// Lets the promoted log of a replica stay.
     pub(in crate::partitions) fn confirm_promotion(&self, id: LogId) {
-        if let Some(mut state) = self.engines.disk_state() {
+        if let Some(mut state) = self.engines.disks.state() {
             state.locations.change(id, |entry| entry.promoted_from = None);
         }
     }
@@ -107,7 +103,7 @@ impl PartitionTable {
     /// The role with what only this node knows. A promoted log may lead, but follows no leader: it may have missed the deletion
     /// of keys.
     pub(super) fn unless_promoted(&self, id: LogId, mut role: RoleChange) -> RoleChange {
-        if self.engines.disk_state().is_some_and(|state| state.locations.promoted_from(id).is_some()) {
+        if self.engines.disks.state().is_some_and(|state| state.locations.promoted_from(id).is_some()) {
             match &mut role.part {
                 Part::Follow { leader, .. } => *leader = None,
                 Part::Lead { .. } => self.confirm_promotion(id),
@@ -129,16 +125,15 @@ impl PartitionTable {
         let (wanted, why) = {
             // No role is applied between the choice and the removal.
             let _in_order = lock(&self.backlog);
-            let Some(wanted) = lock(&self.wanted).get(&id).cloned() else { return };
+            let Some(wanted) = self.assignments.get(id) else { return };
             let Some(why) = choose(&wanted).filter(|_| !self.is_stopping.load(Ordering::Relaxed)) else { return };
             // A failed only copy stays until its log is reopened, since it must not lead again in the same epoch.
             if !wanted.is_only_copy {
                 // A replica that is listed as offline would miss the election.
                 if why == Relocation::Refill {
-                    lock(&self.unopened).insert(id, None);
-                    lock(&self.retries).refilling.insert(id);
+                    self.offline.begin_refill(id);
                 } else {
-                    lock(&self.retries).forget(id);
+                    self.offline.forget_retries(id);
                 }
                 self.remove(id);
             }
@@ -149,7 +144,7 @@ impl PartitionTable {
         self.soft_deleted.forget(id);
         Copies::of(&self.engines, id).relocate(disks, why).await;
         tracing::warn!(topic = wanted.topic, partition = id.partition, "{message}");
-        self.retry_now(id);
+        self.offline.retry_now(id);
         if why == Relocation::Promotion {
             report(self.open(vec![(wanted, Opening::Existing)]).await);
         }
@@ -173,9 +168,9 @@ impl PartitionTable {
                     && wanted.second_engine.is_none()
                     && !self.is_stopping.load(Ordering::Relaxed)
             };
-            let wanted = lock(&self.wanted).get(&id).cloned();
+            let wanted = self.assignments.get(id);
             let Some(wanted) = wanted.filter(|wanted| may_put_back(wanted) && is_due()) else { return Ok(()) };
-            lock(&self.retries).forget(id);
+            self.offline.forget_retries(id);
             self.remove(id);
             wanted
         };
@@ -193,7 +188,7 @@ impl PartitionTable {
     /// Starts the task that moves an open replica, unless it runs.
     pub(crate) fn follow_move(&self, id: LogId) {
         let _in_order = lock(&self.backlog);
-        let wanted = lock(&self.wanted).get(&id).cloned();
+        let wanted = self.assignments.get(id);
         if let Some((wanted, partition)) = wanted.zip(self.get(id.topic, id.partition)) {
             self.future_logs.assign(&wanted, &partition);
         }
@@ -208,7 +203,7 @@ impl PartitionTable {
     ) -> Result<Option<Arc<dyn Wal>>, String> {
         let _guard = self.assigning.lock().await;
         // A restored replica has taken the log over, or the log was deleted.
-        let is_free = !self.is_assigned(id) && !self.is_stopping.load(Ordering::Relaxed);
+        let is_free = !self.assignments.contains(id) && !self.is_stopping.load(Ordering::Relaxed);
         let Some((soft_deleted, topic)) =
             self.soft_deleted.get(id).zip(image.soft_deleted_topic(id.topic)).filter(|_| is_free)
         else {

@@ -17,15 +17,13 @@ use chronik_core::partition::recovery::Recovering;
 use chronik_core::partition::watermark::StoredWatermark;
 use chronik_core::repair::giving_up::lost_end;
 use chronik_core::time::Timestamp;
-use chronik_runtime::lock;
-use std::ops::Range;
 
 /// The end that a log must reach before its replica leads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FormerEnd {
     offset: Offset,
     /// The lost records have this epoch at most.
-    epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
 }
 
 /// What the table knows about the end of a log before it is opened.
@@ -36,7 +34,7 @@ pub(super) struct KnownEnd {
     is_given_up: bool,
 }
 
-fn leads(wanted: &Assignment) -> bool {
+pub(super) fn leads(wanted: &Assignment) -> bool {
     matches!(wanted.role_change.part, Part::Lead { .. })
 }
 
@@ -84,28 +82,7 @@ impl KnownEnd {
 
 impl PartitionTable {
     pub(super) fn known_end(&self, id: LogId) -> KnownEnd {
-        let former = lock(&self.retries).former_ends.get(&id).copied();
-        KnownEnd { former, stored: self.totals().watermarks.get(id), is_given_up: self.engines.is_given_up(id) }
-    }
-
-    /// Whether no new record gets these offsets, which the log has lost.
-    pub(in crate::partitions) fn fills_lost_offsets(&self, id: LogId, lost: &Range<Offset>) -> bool {
-        let is_filled = |wanted: &Assignment| wanted.tier.is_none_or(|tier| tier.head.end <= lost.start);
-        lock(&self.wanted).get(&id).is_some_and(|wanted| wanted.can_give_up_end() && is_filled(wanted))
-    }
-
-    /// Whether the log has yet to reach its former end.
-    pub(in crate::partitions) fn has_former_end(&self, id: LogId) -> bool {
-        lock(&self.retries).former_ends.contains_key(&id)
-    }
-
-    /// Whether the replica must be opened again before it gets this role.
-    pub(super) fn must_reach_former_end(&self, wanted: &Assignment) -> bool {
-        let mut retries = lock(&self.retries);
-        if !wanted.is_only_copy {
-            // The metadata of the start was outdated. Other replicas may have the records.
-            retries.former_ends.remove(&wanted.id);
-        }
-        leads(wanted) && retries.former_ends.get(&wanted.id).is_some_and(|it| it.epoch < wanted.role_change.epoch)
+        let former = self.offline.former_end(id);
+        KnownEnd { former, stored: self.totals().watermarks.get(id), is_given_up: self.engines.absent.is_given_up(id) }
     }
 }

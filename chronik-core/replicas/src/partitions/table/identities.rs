@@ -19,7 +19,8 @@ const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(5);
 impl PartitionTable {
     /// Deletes or keeps the logs that the metadata does not name. Returns whether none has failed.
     pub async fn settle_unnamed(&self) -> bool {
-        let settled = stream::iter(self.engines.unsettled()).map(|id| self.engines.settle(id)).buffered(OPENING_MAX);
+        let settled =
+            stream::iter(self.engines.owner.unsettled()).map(|id| self.engines.settle(id)).buffered(OPENING_MAX);
         let failures: Vec<_> = settled.collect::<Vec<_>>().await.into_iter().filter_map(Result::err).collect();
         if let Some(first) = failures.first() {
             let (logs, why) = (failures.len(), with_causes(first));
@@ -31,9 +32,9 @@ impl PartitionTable {
     /// Writes the identities of these logs, `concurrent` at a time. Returns whether none has failed.
     pub(super) async fn write_identities(&self, logs: Vec<LogId>, concurrent: usize) -> bool {
         let writes = stream::iter(logs).map(|id| self.try_write_identity(id)).buffered(concurrent);
-        let is_recorded = self.engines.record_created(None).await.is_ok();
+        let is_recorded = self.engines.created.record(None).await.is_ok();
         let is_written = writes.collect::<Vec<_>>().await.into_iter().all(|is_written| is_written);
-        let are_ends_recorded = self.engines.record_lost_ends().await.is_ok();
+        let are_ends_recorded = self.engines.lost_ends.write().await.is_ok();
         is_recorded && self.engines.record_identified().await.is_ok() && is_written && are_ends_recorded
     }
 
@@ -63,7 +64,7 @@ pub async fn run(table: Arc<PartitionTable>) {
         if !table.settle_unnamed().await || !is_written {
             table.runtime().sleep(PAUSE_AFTER_FAILURE).await;
         } else if is_done {
-            table.engines.has_work().await;
+            table.engines.owner.wait_for_work().await;
         }
     }
 }

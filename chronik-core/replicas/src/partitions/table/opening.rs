@@ -173,7 +173,7 @@ impl Assignment {
     }
 
     async fn record_lost_end(&self, engines: &Engines, state: Option<LostEnd>) -> Result<(), OpenError> {
-        engines.record_lost_end(self.id, state).await.map_err(|why| self.unwritten(LOST_ENDS, why))
+        engines.lost_ends.record(self.id, state).await.map_err(|why| self.unwritten(LOST_ENDS, why))
     }
 
     fn failure(&self, why: EngineError) -> OpenError {
@@ -206,7 +206,7 @@ async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<d
     let may_give_up_end = is_built_in && wanted.is_final() && wanted.can_give_up_end();
     let gives_up_end = may_give_up_end && engines.orders.serve_copies.contains(&topic);
     let failure = |why| wanted.failure(why);
-    let (mut opened, mut is_truncated) = (open().await, engines.lost_end(wanted.id).is_some());
+    let (mut opened, mut is_truncated) = (open().await, engines.lost_ends.get(wanted.id).is_some());
     for _ in 0..DAMAGED_RANGES_MAX {
         let Err(LogError::Engine(EngineError::Corrupt { offset, what, .. })) = opened.as_mut() else { break };
         let salvage = |truncates| engines.salvage(wanted.id, *offset, truncates);
@@ -215,7 +215,7 @@ async fn open_in_engine(engines: &Engines, wanted: &Assignment) -> Result<(Arc<d
             opened = open().await;
             continue;
         }
-        let before = engines.lost_end(wanted.id);
+        let before = engines.lost_ends.get(wanted.id);
         if gives_up_end {
             wanted.record_lost_end(engines, Some(LostEnd::Ordered)).await?;
         }
@@ -256,7 +256,7 @@ fn after_truncation(recovered: &Recovered, now: Timestamp) -> Vec<Batch> {
 /// Whether the log was truncated, and may lack the batches that replace its end.
 async fn has_lost_end(engines: &Engines, wanted: &Assignment, log: &dyn Wal) -> Result<bool, OpenError> {
     let state = log.state();
-    match engines.lost_end(wanted.id) {
+    match engines.lost_ends.get(wanted.id) {
         None => Ok(false),
         Some(_) if !wanted.can_give_up_end() => Ok(false),
         Some(LostEnd::Unknown) => Ok(engines.orders.serve_copies.contains(&wanted.topic)),
@@ -283,7 +283,7 @@ async fn settle_lost_end(
     recovered: &Recovered,
     now: Timestamp,
 ) -> Result<(), OpenError> {
-    let Some(state) = engines.lost_end(wanted.id) else { return Ok(()) };
+    let Some(state) = engines.lost_ends.get(wanted.id) else { return Ok(()) };
     if state != LostEnd::Unknown {
         return wanted.record_lost_end(engines, None).await;
     }
@@ -298,22 +298,22 @@ async fn settle_lost_end(
         );
         return Err(wanted.failure(EngineError::Corrupt { log: wanted.id, offset: recovered.log.end, what }));
     }
-    engines.forget_lost_end(wanted.id);
+    engines.lost_ends.forget(wanted.id);
     Ok(())
 }
 
 pub(super) async fn open_existing(engines: &Engines, wanted: Assignment, now: Timestamp) -> Result<Opened, OpenError> {
     // The inventory has named the loss of a log that was given up.
-    let reports_loss = wanted.is_only_copy && !engines.is_given_up(wanted.id);
+    let reports_loss = wanted.is_only_copy && !engines.absent.is_given_up(wanted.id);
     let (log, is_truncated) = open_in_engine(engines, &wanted).await?;
     let (topic, index) = (&wanted.topic, wanted.id.partition);
     let (is_final, is_ordered) = (wanted.is_final(), engines.orders.serve_copies.contains(topic));
     // Other logs are recorded in the background, so that a full disk does not keep their records from being read.
     if wanted.is_only_copy && log.state().end == Offset::ZERO {
-        engines.record_created(Some(wanted.id)).await.map_err(|why| wanted.unwritten(CREATED_LOGS, why))?;
+        engines.created.record(Some(wanted.id)).await.map_err(|why| wanted.unwritten(CREATED_LOGS, why))?;
     }
     let has_lost_end = has_lost_end(engines, &wanted, &*log).await?;
-    let has_no_transactions = !engines.may_have_transactions() && wanted.mirrored.is_none();
+    let has_no_transactions = !engines.owner.may_have_transactions() && wanted.mirrored.is_none();
     let mut skipping = recovery::Skipping { is_blind: is_ordered || has_no_transactions, ..Default::default() };
     let (saved, skips) = (|| Saved { log: &*log, of: Some((engines, wanted.id)) }, is_final || is_ordered);
     let mut aborted = Vec::new();

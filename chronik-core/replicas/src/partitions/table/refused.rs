@@ -5,6 +5,7 @@ use super::{Assignment, OpenError, PartitionTable};
 use crate::engines::LogError;
 use crate::engines::quarantine::Reason;
 use crate::partitions::Partition;
+use crate::partitions::table::offline_replicas::Refusal;
 use chronik_core::causes::with_causes;
 use chronik_core::driver::Part;
 use chronik_core::ids::{LeaderEpoch, LogId, NodeId, TopicId};
@@ -12,7 +13,6 @@ use chronik_core::metadata::engines::BUILT_IN;
 use chronik_core::problems::{LogFacts, MissingPlugin, RefusedLog, Unusable};
 use chronik_core::time::Monotonic;
 use chronik_core::wal::EngineError;
-use chronik_runtime::lock;
 use std::collections::BTreeMap;
 use std::ops::RangeBounds;
 
@@ -36,7 +36,7 @@ impl OpenError {
     }
 
     /// The kind and the text of a failure that no retry ends.
-    pub(super) fn as_refusal(&self) -> (Unusable, String) {
+    pub(super) fn as_refusal(&self) -> Refusal {
         let kind = match self {
             Self::Missing { .. } => Unusable::Missing,
             Self::Engine { source, .. } => match source {
@@ -59,52 +59,41 @@ impl OpenError {
 impl PartitionTable {
     /// The logs that can be filled again once their leaders are verified. Those that a repair holds are left to it.
     pub fn awaiting_leaders(&self) -> Vec<Unopened> {
-        let Some((node, image)) = self.engines.metadata() else { return Vec::new() };
+        let Some((node, image)) = self.engines.owner.metadata() else { return Vec::new() };
         let damage = &self.totals().damage;
-        let unopened = |(Assignment { id, storage, .. }, (kind, _)): (Assignment, (Unusable, String))| {
+        let unopened = |(Assignment { id, storage, .. }, (kind, _)): (Assignment, Refusal)| {
             let state = image.replica_of(node, id)?;
             let leader = state.leader.filter(|leader| *leader != node && !damage.holds(id))?;
             let is_damaged = kind == Unusable::Damaged;
             let is_counted_on = state.depends_on(node);
             let waits =
                 if is_counted_on { is_damaged || kind == Unusable::Stray } else { is_damaged && damage.would_hold(id) };
-            let has_damaged_end = storage == BUILT_IN && lock(&self.retries).damaged_ends.contains(&id);
+            let has_damaged_end = storage == BUILT_IN && self.offline.has_damaged_end(id);
             waits.then_some(Unopened { id, leader, epoch: state.leader_epoch, has_damaged_end, is_counted_on })
         };
-        self.refused(..).into_iter().chain(self.failed(Partition::needs_refill)).filter_map(unopened).collect()
+        self.refused(..).into_iter().chain(self.failed(|it| it.health.needs_refill())).filter_map(unopened).collect()
     }
 
     /// The open replicas that have failed for this cause. They are treated like damaged logs.
-    fn failed(&self, has_cause: fn(&Partition) -> bool) -> Vec<(Assignment, (Unusable, String))> {
+    fn failed(&self, has_cause: fn(&Partition) -> bool) -> Vec<(Assignment, Refusal)> {
         let failed = self.may_be_offline().into_iter().filter(|partition| has_cause(partition));
-        let wanted = failed.filter_map(|partition| lock(&self.wanted).get(&partition.id()).cloned());
+        let wanted = failed.filter_map(|partition| self.assignments.get(partition.id()));
         wanted.map(|replica| (replica, (Unusable::Damaged, "its log has failed as damaged".to_owned()))).collect()
     }
 
-    /// `None` if the leader of this epoch is to be asked.
-    pub fn is_leader_intact(&self, id: LogId, epoch: LeaderEpoch) -> Option<bool> {
-        let (asked_in, is_intact, until) = *lock(&self.retries).leaders.get(&id)?;
-        (asked_in == epoch && (is_intact || self.runtime().monotonic() < until)).then_some(is_intact)
-    }
-
     pub fn record_leader(&self, id: LogId, epoch: LeaderEpoch, is_intact: bool, until: Monotonic) {
-        if self.is_assigned(id) {
-            lock(&self.retries).leaders.insert(id, (epoch, is_intact, until));
+        if self.assignments.contains(id) {
+            self.offline.add_leader(id, epoch, is_intact, until);
         }
         if is_intact {
-            self.retry_now(id);
+            self.offline.retry_now(id);
         }
     }
 
     /// A repair that fills the log again has verified a replica, too. A node without repairs cannot ask.
     pub(super) fn has_intact_leader(&self, wanted: &Assignment) -> bool {
         !self.totals().damage.would_hold(wanted.id)
-            || self.is_leader_intact(wanted.id, wanted.role_change.epoch) == Some(true)
-    }
-
-    fn has_damaged_leader(&self, wanted: &Assignment) -> bool {
-        let known = lock(&self.retries).leaders.get(&wanted.id).copied();
-        known.is_some_and(|(epoch, is_intact, _)| epoch == wanted.role_change.epoch && !is_intact)
+            || self.offline.is_leader_intact(wanted.id, wanted.role_change.epoch) == Some(true)
     }
 
     /// An intact leader has all committed records of the log, unless an election since its last ones may have lost some.
@@ -121,11 +110,9 @@ impl PartitionTable {
     }
 
     /// The replicas in this range that no retry can open, with the reasons.
-    fn refused(&self, range: impl RangeBounds<LogId>) -> Vec<(Assignment, (Unusable, String))> {
-        let mut refused = lock(&self.retries).refused.clone();
-        refused.retain(|id, _| range.contains(id));
-        refused.extend(lock(&self.unopened).range(range).filter_map(|(id, why)| Some((*id, why.clone()?))));
-        refused.into_iter().filter_map(|(id, why)| Some((lock(&self.wanted).get(&id)?.clone(), why))).collect()
+    fn refused(&self, range: impl RangeBounds<LogId>) -> Vec<(Assignment, Refusal)> {
+        let refused = self.offline.refusals(range);
+        refused.into_iter().filter_map(|(id, why)| Some((self.assignments.get(id)?, why))).collect()
     }
 
     pub fn facts(&self) -> LogFacts {
@@ -136,25 +123,32 @@ impl PartitionTable {
             plugins.entry(replica.storage.clone()).or_insert_with(plugin).partitions.push(name(replica));
         };
         let mut refusals = Vec::new();
-        let waiting =
-            self.failed(Partition::is_damaged).into_iter().filter(|(replica, _)| self.has_damaged_leader(replica));
+        let waiting = self
+            .failed(|it| it.health.is_damaged())
+            .into_iter()
+            .filter(|(replica, _)| self.offline.has_damaged_leader(replica));
         for (replica, (kind, why)) in self.refused(..).into_iter().chain(waiting) {
-            match self.engines.is_missing(&replica.storage) {
+            match self.engines.registry.is_missing(&replica.storage) {
                 true => add(&replica, why, false),
                 false => {
                     refused.push((name(&replica), why));
                     let can_give_up_end = replica.can_give_up_end();
-                    let awaits_leader = self.has_damaged_leader(&replica);
+                    let awaits_leader = self.offline.has_damaged_leader(&replica);
                     let kind =
                         if awaits_leader && kind == Unusable::Damaged { Unusable::DamagedLikeLeader } else { kind };
                     refusals.push(RefusedLog { log: replica.id, topic: replica.topic, why: kind, can_give_up_end });
                 }
             }
         }
-        for replica in self.offline().into_iter().filter_map(|id| lock(&self.wanted).get(&id).cloned()) {
-            self.engines.processes.ended(&replica.storage).into_iter().for_each(|why| add(&replica, why, true));
+        for replica in self.offline().into_iter().filter_map(|id| self.assignments.get(id)) {
+            self.engines
+                .registry
+                .processes
+                .ended(&replica.storage)
+                .into_iter()
+                .for_each(|why| add(&replica, why, true));
         }
-        let strays = self.engines.strays().into_iter().map(|(id, why)| (id.to_string(), why.to_string()));
+        let strays = self.engines.owner.strays().into_iter().map(|(id, why)| (id.to_string(), why.to_string()));
         LogFacts {
             refused,
             refusals,

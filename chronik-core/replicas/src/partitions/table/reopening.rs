@@ -1,14 +1,13 @@
 //! Reopens failed logs, and logs that could not be opened, without a restart.
 //!
 //! The cause may disappear: a full disk, an exceeded quota, a lack of file descriptors, a detached device. So each such
-//! log is retried after a pause that grows ([`BACKOFF`]). Its engine verifies the stored data, and
+//! log is retried after a pause that grows (see [`super::offline_replicas`]). Its engine verifies the stored data, and
 //! [`chronik_core::driver::reopening`] decides how the replica continues.
 //!
 //! A log that has failed as damaged or stale is retried only while its partition has no leader.
 //! It is replaced when another replica is an intact leader and this one is neither in sync nor
 //! eligible.
 
-use super::former_end::FormerEnd;
 use super::opening::{Opened, Opening, open_existing};
 use super::{Assignment, OPENING_MAX, OpenError, PartitionTable};
 use crate::engines::checkpoints::Saved;
@@ -21,11 +20,9 @@ use chronik_core::driver::reopening::{ConfirmedState, Others, Resumed};
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};
 use chronik_core::metadata::controller;
 use chronik_core::pending::Pending;
-use chronik_core::problems::Unusable;
-use chronik_core::time::{Backoff, Monotonic, Timestamp};
+use chronik_core::time::Timestamp;
 use chronik_core::wal::{EngineError, Survives, Wal, WalError};
 use chronik_runtime::lock;
-use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::error::Error;
 use std::sync::Arc;
@@ -33,57 +30,8 @@ use std::time::Duration;
 
 /// How often the table is checked for such logs. This costs almost nothing if there are none.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// The pauses between attempts to open the same log.
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(30));
 /// The pause after new leader epochs could not be written.
 const EPOCHS_PAUSE: Duration = Duration::from_secs(3);
-
-/// When each log is retried.
-#[derive(Debug, Default)]
-pub struct Retries {
-    at: BTreeMap<LogId, (Monotonic, Backoff)>,
-    /// Logs that were reopened without records that other replicas rely on.
-    pub(super) lacking: BTreeSet<LogId>,
-    /// Logs whose engine or disk was missing at the start, with the engine's name. The registration has not reported whether they are lost.
-    unreported: BTreeMap<LogId, String>,
-    /// Only copies that have failed, and whose logs cannot be opened again until an operator acts.
-    pub(super) refused: BTreeMap<LogId, (Unusable, String)>,
-    /// Replicas that get new logs in the place of those on offline disks.
-    pub(super) refilling: BTreeSet<LogId>,
-    /// Logs with intact records before their damage, which is probably at their end.
-    pub(super) damaged_ends: BTreeSet<LogId>,
-    /// Only copies that have yet to fill their lost offsets.
-    pub(super) former_ends: BTreeMap<LogId, FormerEnd>,
-    /// For damaged logs: whether the leader of this epoch has an intact log, and otherwise when it is asked again.
-    pub(super) leaders: BTreeMap<LogId, (LeaderEpoch, bool, Monotonic)>,
-}
-
-impl Retries {
-    fn is_due(&self, id: LogId, now: Monotonic) -> bool {
-        self.at.get(&id).is_none_or(|(at, _)| *at <= now)
-    }
-
-    /// Schedules the next attempt after a failed one.
-    fn delay(&mut self, id: LogId, now: Monotonic) {
-        let (at, backoff) = self.at.entry(id).or_insert((now, BACKOFF));
-        *at = now + backoff.pause();
-    }
-
-    pub fn forget(&mut self, id: LogId) {
-        self.at.remove(&id);
-        self.lacking.remove(&id);
-        self.unreported.remove(&id);
-        self.refilling.remove(&id);
-        self.refused.remove(&id);
-        self.leaders.remove(&id);
-        self.damaged_ends.remove(&id);
-        self.former_ends.remove(&id);
-    }
-
-    pub(super) fn awaits_engine(&self, id: LogId) -> bool {
-        self.unreported.contains_key(&id)
-    }
-}
 
 /// The failed log of a replica, and what the replica had promised.
 pub struct Reopen {
@@ -101,9 +49,9 @@ impl Reopen {
         now: Timestamp,
     ) -> Result<Opened, OpenError> {
         // Such an engine has no logs after its process has ended.
-        let is_volatile = engines.stored(&wanted.storage).is_some_and(|it| it.survives == Survives::Nothing);
-        let may_create = wanted.may_create && (is_volatile || engines.is_given_up(wanted.id));
-        let reports_loss = self.others == Others::None && !is_volatile && !engines.is_given_up(wanted.id);
+        let is_volatile = engines.registry.stored(&wanted.storage).is_some_and(|it| it.survives == Survives::Nothing);
+        let may_create = wanted.may_create && (is_volatile || engines.absent.is_given_up(wanted.id));
+        let reports_loss = self.others == Others::None && !is_volatile && !engines.absent.is_given_up(wanted.id);
         let existing = Assignment { may_create, ..wanted.clone() };
         let mut opened = open_existing(engines, existing.clone(), now).await?;
         if Arc::ptr_eq(&opened.log, &self.log) {
@@ -166,80 +114,50 @@ impl OpenError {
 impl PartitionTable {
     pub(super) fn record_failure(&self, id: LogId, failure: &OpenError) {
         let open = self.get(id.topic, id.partition);
-        let is_only_copy = lock(&self.wanted).get(&id).is_some_and(|wanted| wanted.is_only_copy);
+        let is_only_copy = self.assignments.with(id, |wanted| wanted.is_only_copy) == Some(true);
         // The repair reports damaged records.
         let is_refused = !failure.is_retriable() && !matches!(failure, OpenError::Log { .. });
         if open.is_some() && is_only_copy && is_refused {
-            lock(&self.retries).refused.insert(id, failure.as_refusal());
+            self.offline.add_refused(id, failure.as_refusal());
         }
         match open {
-            None => drop(lock(&self.unopened).insert(id, (!failure.is_retriable()).then(|| failure.as_refusal()))),
-            Some(open) if failure.is_damage() && !matches!(failure, OpenError::Lost { .. }) => open.set_damaged(),
+            None => self.offline.add_unopened(id, (!failure.is_retriable()).then(|| failure.as_refusal())),
+            Some(open) if failure.is_damage() && !matches!(failure, OpenError::Lost { .. }) => {
+                open.health.set_damaged()
+            }
             Some(_) => {}
         }
         if let OpenError::Log { source: WalError::Corrupt { offset }, .. } = failure {
             self.totals().damage.report(id, *offset, true);
         }
-        let storage_at_start = lock(&self.wanted).get(&id).filter(|it| !it.may_create).map(|it| it.storage.clone());
-        let mut retries = lock(&self.retries);
-        if let (OpenError::Engine { source, .. }, Some(storage)) = (failure, storage_at_start) {
-            let missing = match source {
-                LogError::NotConfigured { name, .. } | LogError::Unusable { name, .. } => Some(name.clone()),
-                LogError::DiskOffline(_) => Some(storage),
-                _ => None,
-            };
-            retries.unreported.extend(missing.map(|name| (id, name)));
-        }
-        // Damage before the end was passed over, and a damaged control file is reported at offset 0.
-        if let OpenError::Engine {
-            source: LogError::Engine(EngineError::Corrupt { offset: Offset(1..), .. }), ..
-        } = failure
-        {
-            retries.damaged_ends.insert(id);
-        }
-        match failure {
-            OpenError::Lost { .. } => drop(retries.lacking.insert(id)),
-            _ => retries.delay(id, self.context.runtime.monotonic()),
-        }
-    }
-
-    /// Whether other replicas would take a new, empty log for one that has all records. Its engine was added after the start.
-    pub(super) fn may_hide_loss(&self, wanted: &Assignment) -> bool {
-        let is_unreported = lock(&self.retries).unreported.get(&wanted.id) == Some(&wanted.storage);
-        is_unreported && !wanted.is_only_copy && !self.is_replaced(wanted)
+        let storage_at_start = self.assignments.get(id).filter(|it| !it.may_create).map(|it| it.storage);
+        self.offline.record_failure(id, failure, storage_at_start);
     }
 
     /// Lets replicas notice that the process of their engine has ended, and retries at once the logs of engines that are back.
     async fn follow_engines(&self) {
-        let changes = self.engines.take_changes();
+        let changes = self.engines.registry.take_changes();
         if changes.restarted.is_empty() && !changes.has_new_engine {
             return;
         }
         // Logs that are being opened may belong to the process that has ended.
         let _guard = self.assigning.lock().await;
-        for Assignment { id, storage, .. } in self.assigned(|_| true) {
+        for Assignment { id, storage, .. } in self.assignments.filter(|_| true) {
             let engine = self.engines.paired_log(id).map_or(storage, |log| log.serving().engine);
             let has_restarted = changes.restarted.contains(&engine);
-            if has_restarted || changes.has_new_engine {
-                lock(&self.retries).at.remove(&id);
+            if changes.has_new_engine {
+                self.offline.retry_now(id);
+            } else if has_restarted {
+                self.offline.end_pause(id);
             }
             if has_restarted && self.engines.waits_for_disk(id) {
                 // Its read errors are no longer a demotion reason for the whole node.
                 self.totals().damage.forget(id);
             }
-            if changes.has_new_engine {
-                lock(&self.unopened).entry(id).and_modify(|is_permanent| *is_permanent = None);
-            }
             if let Some(partition) = self.get(id.topic, id.partition).filter(|it| has_restarted && !it.has_failed()) {
                 self.runtime().spawn(async move { partition.check_log().await });
             }
         }
-    }
-
-    /// Tries at once to open a log whose damage was repaired, or that may be replaced now.
-    pub fn retry_now(&self, id: LogId) {
-        lock(&self.retries).at.remove(&id);
-        lock(&self.unopened).entry(id).and_modify(|is_permanent| *is_permanent = None);
     }
 
     /// Replaces the damaged log of an open replica: see [`crate::partitions::future_logs`].
@@ -248,7 +166,7 @@ impl PartitionTable {
         let result = {
             // No later assignment is applied before this one.
             let _in_order = lock(&self.backlog);
-            let wanted = lock(&self.wanted).get(&id).cloned().ok_or(INTERRUPTED)?;
+            let wanted = self.assignments.get(id).ok_or(INTERRUPTED)?;
             let partition = self.get(id.topic, id.partition).ok_or(INTERRUPTED)?;
             self.future_logs.rebuild(&wanted, &partition, patches)
         };
@@ -257,14 +175,14 @@ impl PartitionTable {
 
     /// How to open a failed or unopened log; `None` if nothing can be done now.
     fn opening(&self, id: LogId) -> Option<(Assignment, Opening)> {
-        let wanted = lock(&self.wanted).get(&id).cloned()?;
-        let is_replaced = self.is_replaced(&wanted);
+        let wanted = self.assignments.get(id)?;
+        let is_replaced = self.offline.is_replaced(&wanted);
         let is_loss_known = self.is_loss_known(&wanted);
         let Some(open) = self.get(id.topic, id.partition) else {
             if is_loss_known && !is_replaced {
                 return Some((wanted, Opening::Shortened));
             }
-            let is_permanent = lock(&self.unopened).get(&id)?.is_some();
+            let is_permanent = self.offline.is_unusable(id)?;
             return (!is_permanent || is_replaced).then_some((wanted, Opening::Existing));
         };
         if !open.has_failed() || open.is_closed() {
@@ -275,12 +193,12 @@ impl PartitionTable {
             (false, true) => Others::Replace,
             (false, false) => Others::DependOnIt,
         };
-        if others == Others::DependOnIt && lock(&self.retries).lacking.contains(&id) {
+        if others == Others::DependOnIt && self.offline.is_lacking(id) {
             return None;
         }
         // Without another leader, its intact records are better than none.
         let has_no_leader = matches!(wanted.role_change.part, Part::Follow { leader: None, .. });
-        if open.needs_refill() && others != Others::None && !has_no_leader {
+        if open.health.needs_refill() && others != Others::None && !has_no_leader {
             return (is_replaced && !self.totals().damage.holds(id)).then_some((wanted, Opening::Replace));
         }
         let reopen = Reopen { log: open.log().clone(), promised: open.promised(), others };
@@ -290,11 +208,11 @@ impl PartitionTable {
     /// Reopens the logs that are due. Returns the number of attempts, and the failures.
     pub async fn reopen(&self) -> (usize, Vec<OpenError>) {
         let now = self.context.runtime.monotonic();
-        let mut due: Vec<LogId> = lock(&self.unopened).keys().copied().collect();
+        let mut due = self.offline.unopened();
         due.extend(
             self.may_be_offline().iter().filter(|partition| partition.has_failed()).map(|partition| partition.id()),
         );
-        due.retain(|id| lock(&self.retries).is_due(*id, now));
+        due.retain(|id| self.offline.is_due(*id, now));
         due.retain(|id| !self.engines.waits_for_disk(*id));
         let (mut attempts, mut failures) = (0, Vec::new());
         for round in due.chunks(OPENING_MAX) {

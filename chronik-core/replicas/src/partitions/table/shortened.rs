@@ -10,7 +10,6 @@ use super::{Assignment, PartitionTable};
 use chronik_core::ids::LogId;
 use chronik_core::metadata::Image;
 use chronik_core::metadata::controller::ShortenedLog;
-use chronik_runtime::lock;
 
 /// The logs of one report. Each takes at most 60 bytes, so the request stays small beside heartbeats.
 const REPORTED_MAX: usize = 2_000;
@@ -18,7 +17,7 @@ const REPORTED_MAX: usize = 2_000;
 impl PartitionTable {
     /// The shortened logs of eligible replicas. That of a restored topic may be missing altogether, and waits for an operator.
     fn eligible_shortened(&self, image: &Image) -> Vec<ShortenedLog> {
-        let lacking = lock(&self.retries).lacking.clone();
+        let lacking = self.offline.lacking();
         let shortened = |log: LogId| {
             let state = image.partition(log.topic, log.partition)?;
             if !state.elr.contains(&self.context.node) || self.soft_deleted.contains(log) {
@@ -42,15 +41,15 @@ impl PartitionTable {
     /// the replica is recorded as offline.
     pub(super) fn is_loss_known(&self, wanted: &Assignment) -> bool {
         let id = wanted.id;
-        let is_lacking = lock(&self.retries).lacking.contains(&id);
+        let is_lacking = self.offline.is_lacking(id);
         if !is_lacking || self.soft_deleted.contains(id) {
             return false;
         }
-        let Some((node, image)) = self.engines.metadata() else { return false };
+        let Some((node, image)) = self.engines.owner.metadata() else { return false };
         let Some(state) = image.partition(id.topic, id.partition) else { return false };
         let is_offline = image.broker(node).is_some_and(|broker| broker.offline.binary_search(&id).is_ok());
         let is_complete = state.isr.contains(&node) || state.elr.contains(&node);
-        let is_current = !lock(&self.offline_reports).is_withdrawn(id);
+        let is_current = !self.offline.is_withdrawn(id);
         is_offline && is_current && !is_complete && state.leader_epoch == wanted.role_change.epoch
     }
 }

@@ -110,7 +110,7 @@ impl SoftDeletedLog {
         }
         match next.take() {
             None => return,
-            Some(Step::Close(partition, checkpoint)) => match partition.close_log(checkpoint).await {
+            Some(Step::Close(partition, checkpoint)) => match partition.checkpointer.close_log(checkpoint).await {
                 Ok(()) => {
                     // A truncation may have been in progress.
                     let (end, mut known) = (partition.log_state().end, lock(&self.known));
@@ -182,7 +182,9 @@ impl PartitionTable {
                     (Some(Step::Inspect(Box::new(replica))), Known { promised: Some(Offset::ZERO), ..Known::default() })
                 }
                 // The controller has not learned whether the log is still on that disk. An empty one must not take its place.
-                None if self.engines.lacks_disk(id) && (!replica.is_only_copy || self.engines.was_created(id)) => {
+                None if self.engines.disks.lacks_disk(id)
+                    && (!replica.is_only_copy || self.engines.created.contains(id)) =>
+                {
                     (None, Known { promised: Some(Offset::ZERO), ..Known::default() })
                 }
                 None => (None, Known::default()),
@@ -225,7 +227,7 @@ impl PartitionTable {
         lock(&self.soft_deleted.logs).iter().for_each(|(id, log)| add(&log.storage, *id, lock(&log.known).bytes));
         for partition in self.listed(&self.totals().hiding, Partition::hides) {
             if let bytes @ 1.. = partition.hidden_bytes()
-                && let Some(wanted) = lock(&self.wanted).get(&partition.id())
+                && let Some(wanted) = self.assignments.get(partition.id())
             {
                 add(&wanted.storage, partition.id(), bytes);
             }

@@ -38,11 +38,11 @@ impl PartitionTable {
     fn longest_wait(&self, is_impaired: bool) -> Option<Wait> {
         let (now, listed) = (self.runtime().monotonic(), self.totals().waiting.take().into_iter());
         let mut waits: Vec<_> =
-            listed.filter_map(|id| Some((self.get(id.topic, id.partition)?.check_wait()?, id))).collect();
+            listed.filter_map(|id| Some((self.get(id.topic, id.partition)?.listed.check_wait()?, id))).collect();
         waits.sort_unstable();
         waits.into_iter().filter(|(_, id)| !self.engines.is_disk_to_blame(*id)).find_map(|(since, id)| {
-            let (engine, is_behind) = lock(&self.wanted).get(&id).map(|it| (it.storage.clone(), it.is_replaceable))?;
-            let is_usual = engine == BUILT_IN || self.engines.names().first() == Some(&&*engine);
+            let (engine, is_behind) = self.assignments.with(id, |it| (it.storage.clone(), it.is_replaceable))?;
+            let is_usual = engine == BUILT_IN || self.engines.registry.names().first() == Some(&&*engine);
             (is_usual && (is_impaired || !is_behind) || since + STALLED <= now).then(|| match engine == BUILT_IN {
                 true => Wait::of_disk(since..now),
                 false => Wait { during: since..now, storage: format!("storage engine {engine}") },

@@ -48,9 +48,9 @@ async fn a_quiet_replica_saves_a_checkpoint_and_gets_no_further_visit() {
     .await;
     append(&partition, clock, clock.wall()).await;
     seconds(30).await;
-    assert!(partition.uncheckpointed_bytes() > 0);
+    assert!(partition.checkpointer.uncheckpointed_bytes() > 0);
     seconds(30).await;
-    assert_eq!(partition.uncheckpointed_bytes(), 0);
+    assert_eq!(partition.checkpointer.uncheckpointed_bytes(), 0);
     let before = visits.load(Ordering::Relaxed);
     seconds(200).await;
     assert_eq!(visits.load(Ordering::Relaxed), before);
@@ -71,7 +71,10 @@ async fn what_a_start_has_read_is_covered_by_the_next_checkpoint() {
     let (clock, engine) = (Clock::start(), Arc::new(MemoryEngine::new(1 << 20)));
     let (_crashed, first) = assigned(engine.clone(), clock).await;
     append(&first, clock, clock.wall()).await;
-    assert_eq!(assigned(engine, clock).await.1.uncheckpointed_bytes(), first.uncheckpointed_bytes());
+    assert_eq!(
+        assigned(engine, clock).await.1.checkpointer.uncheckpointed_bytes(),
+        first.checkpointer.uncheckpointed_bytes()
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,7 +1,7 @@
 //! The opening of an only copy while the small files of its node are damaged, missing or outdated.
 
 use super::*;
-use crate::engines::state_files::{self, CREATED_LOGS, IDENTIFIED_LOGS, LOST_ENDS, StateFiles};
+use crate::engines::state_files::{self, CREATED_LOGS, IDENTIFIED_LOGS, LOST_ENDS, StateFileStore};
 use chronik_core::causes::with_causes;
 use chronik_core::ids::{ProducerId, TopicId};
 use chronik_core::metadata::engines::{BUILT_IN, STORAGE};
@@ -22,7 +22,7 @@ const PLUGIN: &str = "cold";
 #[derive(Default)]
 struct MemoryStateFiles(Mutex<BTreeMap<String, Vec<u8>>>);
 
-impl StateFiles for MemoryStateFiles {
+impl StateFileStore for MemoryStateFiles {
     fn read(&self, name: &str) -> io::Result<Vec<u8>> {
         lock(&self.0).get(name).cloned().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
@@ -100,12 +100,12 @@ impl Node {
     /// Starts and stops the node. Returns the end of the log, or why it stays offline.
     async fn open(&self) -> Result<Offset, String> {
         let mut engines = Engines::only(BUILT_IN, self.engine(BUILT_IN));
-        engines.add(PLUGIN, PLUGIN.into(), self.engine(PLUGIN));
-        engines.state_files = Some(self.state_files.clone());
+        engines.registry.add(PLUGIN, PLUGIN.into(), self.engine(PLUGIN));
+        engines.state_files.keep_in(self.state_files.clone());
         let table = Arc::new(PartitionTable::new(Arc::new(engines), context(Clock::start())));
         table.engines().read_created().await.expect("readable");
         table.engines().expect_replicas(ME, &self.image());
-        table.engines().follow(ME, &self.image());
+        table.engines().owner.follow(ME, &self.image());
         let failures = table.assign(vec![Assignment { id: LOG, storage: self.storage.into(), ..assignment() }]).await;
         let end = table.get(LOG.topic, 0).map(|partition| partition.log_state().end);
         table.shut_down().await.expect("closed");
@@ -171,12 +171,12 @@ async fn the_list_of_lost_ends_permits_no_truncation() {
 async fn a_damaged_list_of_identified_logs_is_noticed_and_written_again() {
     let node = Node::without_log();
     node.state_files.write(IDENTIFIED_LOGS, b"").expect("written");
-    let mut engines = Engines::only(BUILT_IN, node.engine(BUILT_IN));
-    engines.state_files = Some(node.state_files.clone());
+    let engines = Engines::only(BUILT_IN, node.engine(BUILT_IN));
+    engines.state_files.keep_in(node.state_files.clone());
     let table = PartitionTable::new(Arc::new(engines), context(Clock::start()));
     table.engines().read_created().await.expect("readable");
-    assert!(table.engines().is_state_file_damaged(IDENTIFIED_LOGS));
+    assert!(table.engines().state_files.is_damaged(IDENTIFIED_LOGS));
     table.engines().record_identified().await.expect("written");
-    let identified: Option<Vec<String>> = table.engines().read_state_file(IDENTIFIED_LOGS).await.expect("readable");
+    let identified: Option<Vec<String>> = table.engines().state_files.read(IDENTIFIED_LOGS).await.expect("readable");
     assert_eq!(identified, Some(Vec::new()));
 }

@@ -81,7 +81,7 @@ fn share_out(members: &[String], all: &Share) -> BTreeMap<String, Bytes> {
 
 /// The topics that a member has partitions of, if the group is of the new protocol.
 fn assigned_topics(broker: &Broker, member: &str) -> Option<BTreeSet<TopicId>> {
-    broker.groups.find(GROUP).ok()?.read(|coordinator| {
+    broker.coordinators.groups.find(GROUP).ok()?.read(|coordinator| {
         let group = coordinator.group(GROUP).filter(|group| group.has_consumers())?;
         Some(group.consumers.current(member).assigned.keys().copied().collect())
     })

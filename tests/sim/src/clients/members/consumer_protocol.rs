@@ -93,7 +93,7 @@ fn must_refuse(broker: &Broker, request: &ConsumerGroupHeartbeatRequest) -> Opti
     if request.member_epoch == 0 && request.rebalance_timeout_ms == -1 {
         return Some("it joins without a time-out");
     }
-    broker.groups.find(GROUP).ok()?.read(|coordinator| {
+    broker.coordinators.groups.find(GROUP).ok()?.read(|coordinator| {
         let group = &coordinator.group(GROUP)?.consumers;
         // Only the list of its partitions can show that a member has merely missed a response.
         let is_known = group.members().contains_key(&*request.member_id) && request.topic_partitions.is_none();

@@ -93,7 +93,7 @@ pub(super) fn by_topic<'a>(logs: impl IntoIterator<Item = &'a LogId>) -> BTreeMa
 
 /// Returns the fact with the group's members when the response to `to` leaves this broker.
 fn members_on(broker: &Broker, to: &str) -> impl FnOnce() -> Option<Fact> + 'static {
-    let (coordinator, shard, to) = (coordinator_on(broker), broker.groups.find(GROUP).ok(), to.to_owned());
+    let (coordinator, shard, to) = (coordinator_on(broker), broker.coordinators.groups.find(GROUP).ok(), to.to_owned());
     move || {
         let (of, epoch) = coordinator?;
         let members = shard?.read(|coordinator| {
@@ -132,7 +132,8 @@ impl Simulation {
     /// What the group has not read completely, or what its assignment lacks, as text.
     pub fn group_lacks(&self) -> Option<String> {
         let wanted = self.to_be_read();
-        let mut coordinators = self.running().into_iter().filter_map(|node| node.broker()?.groups.find(GROUP).ok());
+        let mut coordinators =
+            self.running().into_iter().filter_map(|node| node.broker()?.coordinators.groups.find(GROUP).ok());
         let lacks = |coordinator: &Coordinator<_>| assignment_lacks(&coordinator.group(GROUP)?.consumers, &wanted);
         if let Some(lacking) = coordinators.find_map(|shard| shard.read(lacks)) {
             return Some(lacking);
@@ -260,7 +261,7 @@ impl Member {
             let is_current = named_in.is_some()
                 && named_in == coordinator_on(broker).map(|(_, epoch)| epoch)
                 && named_in == simulation.coordinates_in(coordinator);
-            if is_just_named && is_healthy && is_current && broker.groups.find(GROUP).is_err() {
+            if is_just_named && is_healthy && is_current && broker.coordinators.groups.find(GROUP).is_err() {
                 simulation.facts.push(Fact::WrongAnswer {
                     what: "FindCoordinator: names a broker that does not serve the group".into(),
                 });

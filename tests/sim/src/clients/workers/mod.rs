@@ -200,8 +200,8 @@ impl Simulation {
     fn stored_start(&self, log: LogId) -> Option<i64> {
         let key = ShareKey { group: SHARE_GROUP.to_owned(), log };
         let brokers = self.running().into_iter().filter_map(|node| node.broker());
-        let mut shards =
-            brokers.filter_map(|broker| broker.share_states.coordinators.find(&key.coordinator_key()).ok());
+        let mut shards = brokers
+            .filter_map(|broker| broker.coordinators.share_states.coordinators.find(&key.coordinator_key()).ok());
         shards.find(|shard| shard.is_loaded())?.read(|states| Some(states.committed_state(&key)?.start))
     }
 

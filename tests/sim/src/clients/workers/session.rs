@@ -108,11 +108,11 @@ fn content(answer: &FetchedPartition) -> BTreeMap<i64, bool> {
 
 /// The record of a partition that a broker could deliver now, from its own log.
 fn waiting(broker: &Broker, log: LogId) -> Option<Waiting> {
-    let replica = broker.partitions.get(log.topic, log.partition)?;
+    let replica = broker.replicas.partitions.get(log.topic, log.partition)?;
     let (status, config) = (replica.status(), broker.metadata.image().share_group_config(SHARE_GROUP));
-    let led = broker.shares.find(SHARE_GROUP, log, status.epoch).filter(|_| status.leads)?;
+    let led = broker.coordinators.shares.find(SHARE_GROUP, log, status.epoch).filter(|_| status.leads)?;
     let (offset, version) = led.next_offset(status.readable_end(config.read_committed).0, &config.limits)?;
-    (replica.source(Offset(offset)) == Source::Local).then_some(Waiting { epoch: status.epoch, offset, version })
+    (replica.tier.source(Offset(offset)) == Source::Local).then_some(Waiting { epoch: status.epoch, offset, version })
 }
 
 impl Session {

@@ -23,7 +23,7 @@ impl Script {
         self.until("the topic is not synced", || self.simulation.image().is_some_and(|image| is_unsynced(&image)))
             .await;
         let lacks_sync = || {
-            let state = self.simulation.node(NODE)?.broker()?.partitions.get(log.topic, 0)?.log().state();
+            let state = self.simulation.node(NODE)?.broker()?.replicas.partitions.get(log.topic, 0)?.log().state();
             Some(state.durable_end < state.end)
         };
         while lacks_sync() != Some(true) {

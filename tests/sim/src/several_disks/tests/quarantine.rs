@@ -29,7 +29,7 @@ impl Script {
     }
 
     fn end_on(&self, node: NodeId, log: LogId) -> Offset {
-        let partition = self.simulation.node(node).and_then(|it| it.broker()?.partitions.get(log.topic, 0));
+        let partition = self.simulation.node(node).and_then(|it| it.broker()?.replicas.partitions.get(log.topic, 0));
         partition.expect("it is open").log_state().end
     }
 

@@ -109,7 +109,7 @@ impl Pair {
     /// Whether the further disk has the log that serves.
     fn is_on_further_disk(&self, node: NodeId, log: LogId) -> bool {
         match self.run.broker(node) {
-            Some(broker) => broker.disks.path_of(log) == path_of(FURTHER),
+            Some(broker) => broker.replicas.disks.path_of(log) == path_of(FURTHER),
             None => segments(&self.run.disks(node).records, log).is_empty(),
         }
     }
@@ -154,7 +154,7 @@ impl Pair {
     /// a torn write.
     fn has_torn_only_copy(&self, node: NodeId) -> bool {
         let is_pulled = self.run.simulation.mount_point(node, FURTHER).content().pulled.is_some();
-        let is_offline = self.run.broker(node).is_none_or(|broker| !broker.partitions.offline().is_empty());
+        let is_offline = self.run.broker(node).is_none_or(|broker| !broker.replicas.partitions.offline().is_empty());
         let is_unclosed = matches!(self.case.faults[0], Fault::DiskPulled | Fault::DiskLost | Fault::Directory);
         self.case.replicas == 1 && is_unclosed && (is_pulled || is_offline)
     }

@@ -49,7 +49,7 @@ impl Pair {
         let mut found = Vec::new();
         for node in self.replicas().iter().copied() {
             let Some(broker) = self.run.broker(node) else { continue };
-            let reports = broker.disks.report();
+            let reports = broker.replicas.disks.report();
             let Some(report) = reports.iter().find(|disk| disk.replicas.contains(&log)) else { continue };
             let disks = self.run.disks(node);
             let disk = if report.is_data_dir { Some(disks.records) } else { disks.further[FURTHER].content().mounted };
@@ -117,7 +117,7 @@ impl Pair {
         while self.run.broker(node).is_none() && self.run.now() < began + ORDER_TAKES {
             self.run.sleep(Duration::from_millis(50)).await;
         }
-        let loss = self.run.broker(node).and_then(|broker| broker.partitions.logged_loss());
+        let loss = self.run.broker(node).and_then(|broker| broker.replicas.partitions.logged_loss());
         self.record_printed(&loss.unwrap_or_default(), last, false);
     }
 

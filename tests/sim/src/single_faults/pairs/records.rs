@@ -213,7 +213,8 @@ impl Pair {
                     }
                 }
                 Some(data) if ErrorCode(data.error_code) == ErrorCode::OFFSET_OUT_OF_RANGE => {
-                    position = self.run.broker(node)?.partitions.get(log.topic, log.partition)?.status().log_start;
+                    position =
+                        self.run.broker(node)?.replicas.partitions.get(log.topic, log.partition)?.status().log_start;
                 }
                 _ => {}
             }

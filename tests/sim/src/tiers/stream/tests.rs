@@ -53,7 +53,7 @@ impl Writer {
     /// The bytes that the leader has sent through the store, and whether it reports a failure.
     fn sample(&self) -> (u64, bool) {
         let broker = self.simulation.node(self.leader).and_then(|node| node.broker()).expect("it runs");
-        let stream = broker.remote.sample().stream.expect("it has a store");
+        let stream = broker.replicas.remote.sample().stream.expect("it has a store");
         let sent = stream.sent.iter().find(|(way, _)| *way == "store").map_or(0, |(_, bytes)| *bytes);
         (sent, stream.failure.is_some())
     }
@@ -160,7 +160,8 @@ fn a_run_with_only_tiered_storage_makes_no_requests_for_replication() {
     script::run_with(change, async |simulation| {
         simulation.sim.sleep(SIMULATION, Duration::from_secs(20)).await;
         for node in simulation.running() {
-            let stream = node.broker().and_then(|broker| broker.remote.sample().stream).expect("it is in a cluster");
+            let stream =
+                node.broker().and_then(|broker| broker.replicas.remote.sample().stream).expect("it is in a cluster");
             assert_eq!(stream.requests.iter().map(|it| it.requests).sum::<u64>(), 0);
         }
     });

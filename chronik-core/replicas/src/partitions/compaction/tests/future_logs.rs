@@ -81,7 +81,7 @@ impl Node {
         let mut engines = Engines::only("one", engine.clone());
         engines.set_found("one", one.list().await.expect("listed"));
         engines.set_found("two", two.list().await.expect("listed"));
-        engines.add("two", "two".into(), second.clone());
+        engines.registry.add("two", "two".into(), second.clone());
         engines.shadows = Some(Box::new(OneShadow(second)));
         let clock = Clock::start();
         let table = Arc::new(PartitionTable::new(Arc::new(engines), context(clock)));

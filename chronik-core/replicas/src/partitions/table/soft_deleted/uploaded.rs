@@ -54,7 +54,7 @@ impl PartitionTable {
     /// Returns the start of the log unless that has failed, and whether space was freed. `None` if no trim is due.
     async fn open_and_trim(&self, id: LogId, upto: Offset, next: Next) -> Option<(Option<Offset>, bool)> {
         let _guard = self.assigning.lock().await;
-        let (runtime, is_restored) = (self.runtime(), lock(&self.wanted).contains_key(&id));
+        let (runtime, is_restored) = (self.runtime(), self.assignments.contains(id));
         let soft_deleted = self.soft_deleted.get(id).filter(|_| !is_restored)?;
         let due =
             lock(&soft_deleted.trimming.0).take_if(|(_, from)| from.is_none_or(|from| from <= runtime.monotonic()));

@@ -47,8 +47,8 @@ async fn a_copy_is_not_truncated_while_the_serving_log_is_damaged() {
     let copy = node.disks.log("two").await.expect("it exists");
     let before = batches_of(&*copy).await;
     node.two.loses_replacements.store(true, Ordering::Relaxed);
-    node.log.partition.damage_list().serve();
-    node.log.partition.report_unreadable(Offset(copy.state().end.0 - 1));
+    node.log.partition.health.damage_list().serve();
+    node.log.partition.health.report_unreadable(Offset(copy.state().end.0 - 1));
     node.compact_three_times().await;
     node.wait_for_failure("before the damage of the serving log is repaired").await;
     assert_eq!(batches_of(&*copy).await, before);

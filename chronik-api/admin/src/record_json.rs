@@ -65,7 +65,7 @@ pub fn as_json(led: &Led, read: &StampedRecord<'_>, state: Option<Uncommitted>) 
     let put = |object: &mut Value, name: &str, bytes: Option<&[u8]>| match bytes.map(std::str::from_utf8) {
         None => object[name] = Value::Null,
         Some(Ok(text)) => object[name] = text.into(),
-        Some(Err(_)) => object[format!("{name}_hex")] = hexadecimal(bytes.unwrap_or_default()).into(),
+        Some(Err(_)) => object[format!("{name}_hex")] = chronik_core::text::hex(bytes.unwrap_or_default()).into(),
     };
     put(&mut object, "key", read.record.key);
     put(&mut object, "value", read.record.value);
@@ -107,10 +107,6 @@ pub fn with_decoded(mut object: Value, readable: &[Readable; 2]) -> String {
     let mut line = object.to_string();
     line.insert_str(line.len() - "}".len(), &texts);
     line
-}
-
-fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 pub fn stored<'r>(read: &StampedRecord<'r>, part: Part) -> Option<&'r [u8]> {

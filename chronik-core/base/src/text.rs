@@ -130,6 +130,12 @@ fn refuse_zero(text: &str) -> Result<(), NotText> {
     text.split_once('\0').map_or(Ok(()), |(before, _)| Err(NotText::after(before.as_bytes())))
 }
 
+/// Two hexadecimal digits for each byte, in lower case.
+pub fn hex<'a>(bytes: impl IntoIterator<Item = &'a u8>) -> String {
+    let digits = bytes.into_iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.map(|digit| char::from(b"0123456789abcdef"[usize::from(digit)])).collect()
+}
+
 /// What a backslash may precede, besides `t`, `n`, `r`, `f`, `uXXXX` and another backslash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Escapes {

@@ -71,7 +71,7 @@ fn hexadecimal(value: &Any<'_>) -> String {
             header.extend(significant);
         }
     }
-    let digits: String = header.iter().chain(value.data).map(|byte| format!("{byte:02x}")).collect();
+    let digits = chronik_core::text::hex(header.iter().chain(value.data));
     format!("#{digits}")
 }
 

@@ -170,7 +170,7 @@ impl Authority {
     fn sign_itself(key: &KeyPair) -> Result<String, rcgen::Error> {
         let mut params = CertificateParams::default();
         // Clients that trust two authorities with the same name may try only one of them.
-        let id: String = params.key_identifier(key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+        let id = chronik_core::text::hex(params.key_identifier(key).iter().take(4));
         params.distinguished_name = name(&format!("chronik cluster authority {id}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

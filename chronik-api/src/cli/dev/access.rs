@@ -166,7 +166,7 @@ impl Access {
 fn random_password() -> Result<String, Failure> {
     let mut random = [0; PASSWORD_BYTES];
     getrandom::fill(&mut random).map_err(|why| Failure::failed(format!("there are no random numbers: {why}")))?;
-    Ok(random.iter().map(|byte| format!("{byte:02x}")).collect())
+    Ok(chronik_core::text::hex(random.iter()))
 }
 
 /// Runs a command of this program without its output.

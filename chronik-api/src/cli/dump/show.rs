@@ -170,7 +170,7 @@ fn records<T>(batch: &Batch, show: fn(StampedRecord<'_>) -> T) -> Result<Vec<T>,
 
 /// Bytes as text, or else as hexadecimal digits.
 fn decoded(bytes: &[u8]) -> Result<&str, String> {
-    std::str::from_utf8(bytes).map_err(|_| bytes.iter().map(|byte| format!("{byte:02x}")).collect())
+    std::str::from_utf8(bytes).map_err(|_| chronik_core::text::hex(bytes))
 }
 
 fn record_json(StampedRecord { offset, timestamp_ms, record }: StampedRecord<'_>) -> Value {

@@ -43,7 +43,7 @@ const SCRIPTS: &[&str] = &[
 /// The HTML document. Its content security policy allows only the script and the styles that carry the random nonce of
 /// this response.
 pub(super) fn document() -> Response {
-    let nonce: String = chronik_runtime::random::identity().iter().map(|byte| format!("{byte:02x}")).collect();
+    let nonce = chronik_core::text::hex(chronik_runtime::random::identity().iter());
     let html = HTML.replace("{release}", env!("CARGO_PKG_VERSION"));
     let text = html.replace("{style}", STYLE).replace("{script}", &SCRIPTS.concat()).replace("{nonce}", &nonce);
     let mut response = protected(StatusCode::OK, "text/html; charset=utf-8", text);

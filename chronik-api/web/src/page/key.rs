@@ -32,7 +32,7 @@ impl PageKey {
     /// without a directory, or whose directory cannot be written to, keeps it in memory.
     pub fn open(directory: Option<&Path>) -> Self {
         let bytes = chronik_runtime::random::identity();
-        let text: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        let text = chronik_core::text::hex(bytes.iter());
         let Some(directory) = directory else { return Self { text, file: None } };
         if let Some(text) = read(directory) {
             return Self { text, file: Some(directory.join(FILE)) };

@@ -187,7 +187,7 @@ fn bytes(bytes: Option<&[u8]>) -> Value {
     match text.filter(is_text) {
         Some(text) => json!({ "text": text, "bytes": bytes.len() }),
         None => {
-            let hex: String = bytes.iter().take(BINARY_BYTES_MAX).map(|byte| format!("{byte:02x}")).collect();
+            let hex = chronik_core::text::hex(bytes.iter().take(BINARY_BYTES_MAX));
             json!({ "hex": hex, "bytes": bytes.len() })
         }
     }

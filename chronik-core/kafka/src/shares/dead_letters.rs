@@ -18,7 +18,7 @@ use chronik_core::problems::queues::LetterLoss;
 use chronik_core::share::partition::{Cause, Counts, Delivered};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
-use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use chronik_proto_kafka::api::produce::{PartitionProduceData, ProduceRequest};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -237,10 +237,7 @@ async fn produce(led: &Led, own: &OwnRequests, topic: &Topic, mut batch: Batch) 
     let leader = leader.ok_or_else(|| Failure::Temporary(format!("{name} has no leader")))?;
     let send = async |batch: &Batch| {
         let partition_data = vec![PartitionProduceData { index, records: Some(batch.to_payload().to_bytes().into()) }];
-        let topic_data =
-            vec![TopicProduceData { topic_id: resolve::uuid(topic.id), partition_data, ..Default::default() }];
-        let request =
-            ProduceRequest { acks: -1, timeout_ms: TIMEOUT.as_millis() as i32, topic_data, ..Default::default() };
+        let request = ProduceRequest::to_topic(resolve::uuid(topic.id), partition_data, TIMEOUT);
         let response = own.send(leader, request, TIMEOUT).await;
         let result = response.iter().flat_map(|it| &it.responses).flat_map(|it| &it.partition_responses).next();
         result.map_or(ErrorCode::REQUEST_TIMED_OUT, |result| ErrorCode(result.error_code))

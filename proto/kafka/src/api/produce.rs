@@ -16,6 +16,7 @@
 //! versions of librdkafka otherwise assume that compression is not supported (KAFKA-18659).
 
 use crate::wire::{Records, Str, Uuid};
+use std::time::Duration;
 
 message! {
     pub struct ProduceRequest flexible 9;
@@ -82,6 +83,19 @@ message! {
     host: Str [since(10)];
     port: i32 [since(10)];
     rack: Option<Str> [since(10).null(10)];
+}
+
+impl ProduceRequest {
+    /// A request for one topic with `acks=all`, outside a transaction.
+    pub fn to_topic(topic_id: Uuid, partition_data: Vec<PartitionProduceData>, timeout: Duration) -> Self {
+        let topic_data = vec![TopicProduceData { topic_id, partition_data, ..Default::default() }];
+        Self {
+            transactional_id: None,
+            acks: -1,
+            timeout_ms: timeout.as_millis().try_into().unwrap_or(i32::MAX),
+            topic_data,
+        }
+    }
 }
 
 api!(ProduceRequest => ProduceResponse, key 0, versions 3..=13);

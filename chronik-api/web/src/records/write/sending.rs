@@ -12,7 +12,7 @@ use chronik_core::batch::Batch;
 use chronik_core::ids::NodeId;
 use chronik_kafka::callers::{CallerError, CallerRequests};
 use chronik_proto_kafka::api::produce::{
-    PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse, TopicProduceData,
+    PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
 };
 use chronik_proto_kafka::{ErrorCode, Uuid};
 use futures_util::future::join_all;
@@ -79,14 +79,10 @@ pub struct Sending<'a> {
 
 /// Refuses a caller without the right Write. A request without records puts the denial into this node's audit log.
 pub async fn deny(requests: &CallerRequests, topic: &Topic) -> Refusal {
-    let request = produce(topic.id, vec![PartitionProduceData { index: 0, records: None }]);
+    let request =
+        ProduceRequest::to_topic(topic.id, vec![PartitionProduceData { index: 0, records: None }], COMMIT_WITHIN);
     let _ = requests.send(requests.broker.node, &request, PRODUCE_VERSION, ANSWER_WITHIN).await;
     Refusal::kafka(ErrorCode::TOPIC_AUTHORIZATION_FAILED, None, &topic.name)
-}
-
-fn produce(topic_id: Uuid, partition_data: Vec<PartitionProduceData>) -> ProduceRequest {
-    let topic_data = vec![TopicProduceData { topic_id, partition_data, ..Default::default() }];
-    ProduceRequest { transactional_id: None, acks: -1, timeout_ms: COMMIT_WITHIN.as_millis() as i32, topic_data }
 }
 
 impl<'a> Sending<'a> {
@@ -166,7 +162,7 @@ impl<'a> Sending<'a> {
         let (requests, topic_id) = (self.requests, self.topic.id);
         let sent = by_leader.into_iter().map(|(leader, (_, partition_data))| async move {
             let partitions: Vec<i32> = partition_data.iter().map(|data| data.index).collect();
-            let request = produce(topic_id, partition_data);
+            let request = ProduceRequest::to_topic(topic_id, partition_data, COMMIT_WITHIN);
             (partitions, requests.send(leader, &request, PRODUCE_VERSION, ANSWER_WITHIN).await)
         });
         for (partitions, answer) in join_all(sent).await {

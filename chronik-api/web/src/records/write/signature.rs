@@ -91,7 +91,7 @@ impl Verifier {
         let tag = signing.sign();
         let expected = match self.0 {
             SignatureScheme::Standard => BASE64_STANDARD.encode(tag),
-            _ => tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect(),
+            _ => chronik_core::text::hex(tag.as_ref()),
         };
         if !sent.iter().any(|sent| sent.as_bytes().ct_eq(expected.as_bytes()).into()) {
             return Err("its signature is wrong. The sender and the broker need the same secret, and a proxy must not change the body".into());

@@ -279,7 +279,7 @@ impl DiskManager {
         state.locations.iter().filter(|(_, entry)| entry.is_doubted).map(|(id, _)| id).collect()
     }
 
-    /// The registration has reported [`Self::were_clean`] and [`DiskManager::doubted`].
+    /// The registration has reported [`Self::were_clean`] and [`Self::doubted`].
     pub fn doubts_are_reported(&self) {
         let doubted = self.doubted();
         let Some(mut state) = self.state() else { return };

@@ -9,19 +9,22 @@ use std::path::Path;
 const LINKS_MAX: usize = 40;
 
 /// Replaces a user's file. It keeps its owner and its permissions, and a symbolic link to it stays one. A new file gets `mode`.
-pub fn replace(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
+/// The draft has the name of the file and `extension`. The next call removes one that a crash has left.
+pub fn replace(path: &Path, extension: &str, content: &[u8], mode: u32) -> io::Result<()> {
     let mut target = path.to_owned();
     for _ in 0..LINKS_MAX {
         let Ok(next) = fs::read_link(&target) else { break };
         target.pop();
         target.push(next);
     }
-    let draft = target.with_added_extension(format!("{}.new", std::process::id()));
-    replace_through(&draft, &target, content, mode, fs::metadata(&target).ok())
+    replace_through(&target.with_added_extension(extension), &target, content, mode, fs::metadata(&target).ok())?;
+    // A user may write to a directory without the right to open it.
+    sync_directory_of(&target)
+        .or_else(|why| if why.kind() == io::ErrorKind::PermissionDenied { Ok(()) } else { Err(why) })
 }
 
 /// Writes `draft`, and renames it to `path`. Both are in one directory. The file gets the owner and the permissions of `former`,
-/// or else `mode`. It is durable on return.
+/// or else `mode`. It is durable after [`sync_directory_of`].
 pub fn replace_through(
     draft: &Path,
     path: &Path,
@@ -44,8 +47,7 @@ pub fn replace_through(
         file.sync_all()?;
         fs::rename(draft, path)
     };
-    write().inspect_err(|_| _ = fs::remove_file(draft))?;
-    sync_directory_of(path)
+    write().inspect_err(|_| _ = fs::remove_file(draft))
 }
 
 pub fn sync_directory_of(path: &Path) -> io::Result<()> {
@@ -63,7 +65,7 @@ mod tests {
         let (link, file) = (home.path().join("link"), home.path().join("file"));
         symlink("file", &link).expect("created");
         let seen = || fs::metadata(&file).map(|it| (it.mode() & 0o777, it.uid(), it.gid())).expect("it exists");
-        replace(&link, b"one", 0o600).expect("written");
+        replace(&link, "new", b"one", 0o600).expect("written");
         assert_eq!(seen().0, 0o600);
 
         fs::set_permissions(&file, fs::Permissions::from_mode(0o664)).expect("changed");
@@ -71,7 +73,7 @@ mod tests {
             eprintln!("NOT RUN: only root may give a file away");
         }
         let before = seen();
-        replace(&link, b"two", 0o600).expect("written");
+        replace(&link, "new", b"two", 0o600).expect("written");
         assert_eq!((seen(), fs::read(&file).expect("it exists")), (before, b"two".to_vec()));
         assert_eq!((link.is_symlink(), fs::read_dir(home.path()).expect("it exists").count()), (true, 2));
     }

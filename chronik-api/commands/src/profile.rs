@@ -15,7 +15,7 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::fs::{self, DirBuilder, File};
-use std::io::{self};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
@@ -160,7 +160,7 @@ impl Profiles {
         let mut profiles = Self::read()?;
         change(&mut profiles)?;
         let text = toml::to_string(&profiles).map_err(|why| failed(io::Error::other(why)))?;
-        chronik_admin::files::replace(&target, text.as_bytes(), 0o600).map_err(failed)?;
+        chronik_admin::files::replace(&target, "new", text.as_bytes(), 0o600).map_err(failed)?;
         Ok(path)
     }
 }

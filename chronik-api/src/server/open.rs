@@ -174,8 +174,8 @@ async fn open_engines(
     let disks = chronik_node::assemble::disks::setup(config).map_err(ServeError::Disks)?;
     // The engine refuses a directory that another process uses.
     if let Some(state_files) = state_files.as_ref().filter(|_| !chronik_node::assemble::is_in_use(config)) {
-        chronik_replicas::engines::state_files::check_formats(state_files).map_err(StartError::StateFileStore)?;
-        state_files.remove_emptied_logs().map_err(StartError::StateFileStore)?;
+        chronik_replicas::engines::state_files::check_formats(state_files).map_err(StartError::StateFiles)?;
+        state_files.remove_emptied_logs().map_err(StartError::StateFiles)?;
     }
     let mut engines = engines::start_all(plugins, Purpose::Serve, bound.memory.clone()).await?;
     let defaults = metadata::settings::cluster_defaults(config, &engines);
@@ -186,7 +186,7 @@ async fn open_engines(
     }
     let growth = growth?;
     if config.has_data_dir() {
-        let files = Arc::new(PinnedFiles::open(&config.node.data_dir).map_err(StartError::StateFileStore)?);
+        let files = Arc::new(PinnedFiles::open(&config.node.data_dir).map_err(StartError::StateFiles)?);
         engines.removed_files = Some(files.clone());
         engines.state_files.keep_in(files);
     }

@@ -163,7 +163,7 @@ impl Cluster {
             let assignment = self.assignment(node, facts);
             let table = &self.nodes[&node];
             // The controller knows this from the node's heartbeats.
-            table.offline.set_known_offline(table.offline());
+            table.offline_replicas.set_known_offline(table.offline());
             failures.extend(table.assign(vec![assignment]).await);
         }
         failures

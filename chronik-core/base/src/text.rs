@@ -92,14 +92,15 @@ pub fn without_bom(bytes: &[u8]) -> &[u8] {
 #[derive(Debug)]
 pub struct Decoded<'a> {
     pub text: Cow<'a, str>,
+    pub is_utf16: bool,
     has_errors: bool,
 }
 
 /// Decodes a file as UTF-8, or as its byte order mark says.
 pub fn decode(bytes: &[u8]) -> Result<Decoded<'_>, NotText> {
-    let (text, _, has_errors) = encoding_rs::UTF_8.decode(bytes);
+    let (text, encoding, has_errors) = encoding_rs::UTF_8.decode(bytes);
     refuse_zero(&text)?;
-    Ok(Decoded { text, has_errors })
+    Ok(Decoded { text, is_utf16: encoding != encoding_rs::UTF_8, has_errors })
 }
 
 impl<'a> Decoded<'a> {

@@ -200,8 +200,8 @@ impl ReplicaManager {
         let engines = self.partitions.engines();
         self.expect_replicas(image).await;
         self.assign(all).await;
-        let mut missing = self.partitions.offline.missing();
-        damaged.extend(self.partitions.offline.damaged());
+        let mut missing = self.partitions.offline_replicas.missing();
+        damaged.extend(self.partitions.offline_replicas.damaged());
         damaged.extend(missing.iter().filter(|log| engines.absent.is_given_up(**log)));
         for log in engines.disks.doubted().into_iter().filter(|log| is_loss_reported(image, self.node, *log)) {
             if !image.replica_of(self.node, log).is_some_and(|state| state.is_only_copy(self.node)) {
@@ -229,7 +229,7 @@ impl ReplicaManager {
 
     fn set_known_offline(&self, image: &Image) {
         let known = image.broker(self.node).map(|broker| broker.offline.clone());
-        self.partitions.offline.set_known_offline(known.unwrap_or_default());
+        self.partitions.offline_replicas.set_known_offline(known.unwrap_or_default());
     }
 
     fn set_throttles(&self, image: &Image) {
@@ -301,7 +301,7 @@ impl MetadataListener for ReplicaManager {
         match self.is_alone {
             true => self.expect_replicas(image).await,
             // The controller must know of each loss.
-            false => engines.absent.give_up_only(&self.partitions.offline.missing()),
+            false => engines.absent.give_up_only(&self.partitions.offline_replicas.missing()),
         }
         for topic in engines.orders.serve_copies.iter().filter(|topic| image.topic(topic).is_none()) {
             tracing::warn!("--serve-copy {topic} has no effect: there is no such topic");

@@ -127,10 +127,12 @@ fn without(text: &str, wrong: &BTreeSet<usize>) -> String {
     rest
 }
 
-/// The first character that is wrong but may look right: a carriage return, or one beyond ASCII outside of strings and comments.
+/// The first character that is wrong but may look right: a carriage return, or a sign beyond ASCII outside of strings and comments.
 fn lookalike(line: &str) -> Option<char> {
+    let is_wrong = |it: &char| *it == '\r' || !it.is_ascii() && !it.is_alphanumeric();
     let mut bare = tokens(line).filter(|(kind, ..)| matches!(kind, TokenKind::Atom | TokenKind::Newline));
-    bare.find_map(|(_, _, token)| token.chars().find(|it| *it == '\r' || !it.is_ascii()))
+    // The lexer skips a byte order mark at the beginning.
+    line.chars().next().filter(is_wrong).or_else(|| bare.find_map(|(_, _, token)| token.chars().find(is_wrong)))
 }
 
 /// A Kafka `server.properties`.

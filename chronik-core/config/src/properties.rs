@@ -24,7 +24,9 @@ pub struct NotProperties {
 /// Decodes a file. Only comments may have undecodable bytes.
 pub fn decode(bytes: &[u8]) -> Result<String, NotText> {
     let file = text::decode(bytes)?;
-    match settings(&file.text).into_iter().find(|(_, whole)| file.is_undecodable(whole)) {
+    // A line that a shell has appended to UTF-16 would be an unknown name, which has no effect.
+    let is_wrong = |whole: &str| file.is_undecodable(whole) || file.is_utf16 && !split(whole).0.is_ascii();
+    match settings(&file.text).into_iter().find(|(_, whole)| is_wrong(whole)) {
         Some((line, _)) => Err(NotText { line }),
         None => Ok(file.text.into_owned()),
     }
@@ -109,6 +111,9 @@ mod tests {
         assert_eq!(read(b"! f\xfcr\na=\xc3\xbc\n"), expected);
         assert_eq!(decode(b"# f\xfcr\na=\xfc\n"), Err(NotText { line: 2 }));
         assert_eq!(decode(b"a=b\\\n#\xfc\n"), Err(NotText { line: 1 }), "a continued line is no comment");
+        let utf16 = Vec::from_iter("\u{feff}#\na=\u{fc}\n".encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(read(&utf16), expected);
+        assert_eq!(decode(&[&utf16[..], b"security.protocol=SSL\n"].concat()), Err(NotText { line: 3 }));
         assert_eq!(read("\u{feff}# f\u{fc}r\na=\u{fc}\n".as_bytes()), expected);
         assert_eq!(read("\u{feff}a=\u{fc}".as_bytes())[0].1, "a", "the mark is no part of the name");
     }

@@ -428,10 +428,12 @@ fn files_in_other_encodings_are_read_or_refused_with_cause_and_remedy() {
         let reported = error_of(bytes);
         assert!(reported.contains("FILE cannot be read: line 2 is no text in UTF-8; save the file"), "{reported}");
     }
+    assert!(error_of("[node]\nrack = München".as_bytes()).contains("FILE:2 is not TOML"));
     for (line, cause) in [
         ("id\u{a0}= 2", r"'\u{a0}' (U+00A0)"),
         ("\u{2003}id = 2", r"'\u{2003}' (U+2003)"),
         ("id\u{200b} = 2", r"'\u{200b}' (U+200B)"),
+        ("\u{feff}id = 2", r"'\u{feff}' (U+FEFF)"),
         ("rack = “a b”", "'“' (U+201C)"),
         ("rack = ‘a’", "'‘' (U+2018)"),
         ("id = –2", "'–' (U+2013)"),

@@ -103,7 +103,7 @@ pub enum StartError {
     #[error("the log of the schema registry has lost records, and that cannot be written to the metadata: {0}")]
     LostSchemas(String),
     #[error("a file in the data directory cannot be read")]
-    StateFileStore(#[source] std::io::Error),
+    StateFiles(#[source] std::io::Error),
     #[error("the disks cannot be used: {0}")]
     Disks(String),
     #[error("the disks cannot be used")]
@@ -167,10 +167,10 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
             ..PartitionContext::new(node, channel, runtime.clone())
         };
         let partitions = Arc::new(PartitionTable::new(engines, context));
-        outlier::read_state_files(&partitions).await.map_err(StartError::StateFileStore)?;
+        outlier::read_state_files(&partitions).await.map_err(StartError::StateFiles)?;
         // The metadata of a cluster's node may not be complete yet.
         let has_data = cluster.is_some() || metadata.image().topics_and_partitions() > 0;
-        downtime::resume(&partitions, &config, has_data).await.map_err(StartError::StateFileStore)?;
+        downtime::resume(&partitions, &config, has_data).await.map_err(StartError::StateFiles)?;
         partitions.totals().damage.serve();
         partitions.future_logs.reserve_space(config.storage.segment.free_bytes_min.as_u64());
         let replicas = Arc::new(ReplicaManager {
@@ -234,7 +234,7 @@ pub fn begin(parts: Parts) -> BoxFuture<'static, Result<Begun, StartError>> {
         partitions.add_losses_of_start(&metadata.image());
         engines.disks.doubts_are_reported();
         metadata.listen(replicas.clone()).await.ok_or(StartError::MetadataStopped)?;
-        if own_schemas.is_some_and(|log| partitions.offline.damaged().contains(&log)) {
+        if own_schemas.is_some_and(|log| partitions.offline_replicas.damaged().contains(&log)) {
             lost_schemas::skip_ids(&metadata).await.map_err(StartError::LostSchemas)?;
         }
         partitions.losses_are_reported();

@@ -122,16 +122,6 @@ pub struct Partition {
     pub uncompared: BTreeMap<NodeId, LeaderEpoch>,
 }
 
-/// The number of replicas, without those that are still being added.
-fn complete_count<N: PartialEq>(replicas: &[N], adding: &[N]) -> usize {
-    replicas.iter().filter(|node| !adding.contains(node)).count().max(1)
-}
-
-/// Whether replicas are missing in the in-sync set. As in Kafka, those that are still being added are not missed.
-pub fn is_under_replicated<N: PartialEq>(replicas: &[N], adding: &[N], isr: &[N]) -> bool {
-    isr.len() < complete_count(replicas, adding)
-}
-
 impl Partition {
     /// The minimum number of in-sync replicas for commits: `min.insync.replicas`, but at most the number of replicas.
     /// Replicas that are still being added do not count.
@@ -139,14 +129,18 @@ impl Partition {
     /// They count while there are eligible replicas. Controllers of earlier releases always count them, and elect eligible
     /// replicas in the belief that nothing is committed meanwhile.
     pub fn in_sync_min(&self, config: &TopicConfig) -> usize {
-        let count =
-            if self.elr.is_empty() { complete_count(&self.replicas, &self.adding) } else { self.replicas.len() };
+        let count = if self.elr.is_empty() { self.complete_count() } else { self.replicas.len() };
         config.min_insync_replicas.of(count).min(count)
     }
 
-    /// See [`is_under_replicated`].
+    /// The number of replicas, without those that are still being added.
+    fn complete_count(&self) -> usize {
+        self.replicas.iter().filter(|node| !self.adding.contains(node)).count().max(1)
+    }
+
+    /// Whether replicas are missing in the in-sync set. As in Kafka, those that are still being added are not missed.
     pub fn is_under_replicated(&self) -> bool {
-        is_under_replicated(&self.replicas, &self.adding, &self.isr)
+        self.isr.len() < self.complete_count()
     }
 
     /// Whether no other replica has committed records that this one lacks, or may get them from elsewhere.
@@ -211,7 +205,7 @@ impl Topic {
 
     /// The most replicas that count for `min.insync.replicas` in one of its partitions.
     pub fn complete_replicas(&self) -> usize {
-        self.partitions.iter().map(|it| complete_count(&it.replicas, &it.adding)).max().unwrap_or(1)
+        self.partitions.iter().map(Partition::complete_count).max().unwrap_or(1)
     }
 }
 

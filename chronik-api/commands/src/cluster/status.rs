@@ -4,7 +4,6 @@ use super::source::LookArgs;
 use crate::output::{Table, print_json};
 use chronik_admin::failure::Failure;
 use chronik_admin::text::or_dash;
-use chronik_core::metadata::image::is_under_replicated;
 use chronik_wire::printable;
 use chronik_wire::status::{Cluster, Member, NotAsked, NotInSync, Peer, Problem, Status};
 use std::io::{self, Write};
@@ -157,9 +156,8 @@ fn older_releases(Status { cluster, upgrade, .. }: &Status) -> Vec<i32> {
 }
 
 fn show_in_sync(Cluster { not_in_sync, partitions, .. }: &Cluster, out: &mut dyn Write) -> io::Result<()> {
-    let (behind, moving): (Vec<_>, Vec<_>) = not_in_sync
-        .iter()
-        .partition(|it| it.leader.is_none() || is_under_replicated(&it.replicas, &it.adding, &it.in_sync));
+    let lacks = |it: &NotInSync| it.replicas.iter().any(|node| !it.adding.contains(node) && !it.in_sync.contains(node));
+    let (behind, moving): (Vec<_>, Vec<_>) = not_in_sync.iter().partition(|it| it.leader.is_none() || lacks(it));
     if !moving.is_empty() {
         writeln!(out, "Replicas are being added to {} of {partitions} partitions.", moving.len())?;
     }
@@ -249,7 +247,7 @@ mod tests {
             text(&[row(&[1, 2])]),
             "Replicas are being added to 1 of 9 partitions.\nAll other replicas of all 9 partitions are in sync.\n"
         );
-        assert!(text(&[row(&[1, 2]), row(&[1])]).contains("\n1 of 9 partitions are not fully in sync"));
+        assert!(text(&[row(&[1, 2]), row(&[1, 3])]).contains("\n1 of 9 partitions are not fully in sync"));
     }
 
     #[test]

@@ -8,7 +8,7 @@ use chronik_client::offsets::Offsets;
 use chronik_client::{Client, groups};
 use clap::Args;
 use serde_json::json;
-use std::fs::{self};
+use std::fs;
 use std::io::{self, Write};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -79,7 +79,8 @@ fn is_standard_output(path: &Path) -> bool {
 /// Keeps the earlier file until the new one is complete. A line that is cut off would be read as a lower offset.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     let is_pipe_or_device = fs::metadata(path).is_ok_and(|it| !it.is_file());
-    if is_pipe_or_device { fs::write(path, text) } else { files::replace(path, text.as_bytes(), 0o666) }
+    let extension = format!("{}.new", std::process::id());
+    if is_pipe_or_device { fs::write(path, text) } else { files::replace(path, &extension, text.as_bytes(), 0o666) }
 }
 
 #[cfg(test)]

@@ -121,10 +121,10 @@ fn parse(bytes: &[u8], group: &str) -> Result<(ByPartition, OtherGroups), String
     let text = &*file.text;
     let mut content = if text.trim_start().starts_with('{') { from_json(text)? } else { from_lines(text)? };
     // Topics and numbers are ASCII, and titles and comments may have any byte.
-    let mut groups = content.groups.iter().chain(content.entries.iter().filter_map(|entry| entry.group.as_ref()));
-    if let Some(name) = groups.find(|name| file.is_undecodable(name)) {
-        let before = text.split_once(name).map_or("", |(before, _)| before);
-        return Err(text::NotText::after(before.as_bytes()).to_string());
+    let of_entries = content.entries.iter().filter_map(|entry| Some((entry.group.as_ref()?, &*entry.origin)));
+    let mut groups = of_entries.chain(content.groups.iter().map(|name| (name, "the name of a group")));
+    if let Some((_, origin)) = groups.find(|(name, _)| file.is_undecodable(name)) {
+        return Err(format!("{origin} is no text in UTF-8; save the file as UTF-8"));
     }
     let others = content.keep_group(group)?;
     let mut found: BTreeMap<(String, i32), (i64, String)> = BTreeMap::new();

@@ -25,7 +25,8 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 
 /// Like [`replace`], with these permissions. It does not keep those of the former file, which may have made that unreadable.
 pub fn replace_with_mode(path: &Path, content: &[u8], mode: u32) -> io::Result<()> {
-    replace_through(&draft_of(path), path, content, mode, None)
+    replace_through(&draft_of(path), path, content, mode, None)?;
+    sync_directory_of(path)
 }
 
 /// Durable on return.

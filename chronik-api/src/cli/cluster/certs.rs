@@ -278,7 +278,7 @@ pub(in crate::cli) fn write_secret(path: &Path, text: &str) -> Result<(), Failur
 }
 
 fn replace(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
-    chronik_admin::files::replace(path, text.as_bytes(), mode).map_err(cannot("write", path))
+    chronik_admin::files::replace(path, "new", text.as_bytes(), mode).map_err(cannot("write", path))
 }
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ pub(super) async fn run(repairs: &Repairs, id: LogId, known: Entry) {
         }
     }
     if partition.is_none() && matches!(state, None | Some(Unrepaired::Refilling)) {
-        repairs.partitions.offline.retry_now(id);
+        repairs.partitions.offline_replicas.retry_now(id);
     }
 }
 

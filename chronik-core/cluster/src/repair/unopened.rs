@@ -35,7 +35,7 @@ async fn is_intact(repairs: &Repairs, node: NodeId, log: LogId) -> Option<bool> 
 
 async fn advance(repairs: &Repairs, log: Unopened) {
     let (table, Unopened { id, leader, epoch, .. }) = (&repairs.partitions, log);
-    let is_leader_intact = match table.offline.is_leader_intact(id, epoch) {
+    let is_leader_intact = match table.offline_replicas.is_leader_intact(id, epoch) {
         Some(is_intact) => is_intact,
         None => {
             let began = repairs.runtime.monotonic();

@@ -5,7 +5,8 @@
 //! a single broker is always in a built-in engine, so that the topics are known when a plug-in fails.
 //!
 //! **Parts.** [`Engines`] uses its parts, and none of them knows it: [`EngineRegistry`], [`disks::DiskManager`], [`StateFiles`],
-//! [`owner::LogOwnership`], [`absent::Absent`], [`created::CreatedLogs`] and [`lost_ends::LostEnds`].
+//! [`LogOwnership`], [`Absent`], [`created::CreatedLogs`] and [`lost_ends::LostEnds`]. Other modules use only their methods. The steps
+//! that open and delete a log change several parts, and so reach their fields.
 //!
 //! **Locks.** Each part has its own. The lock `exclusive` of a replica comes first, and is held while its logs are opened, deleted
 //! or moved. The asynchronous locks of the parts come next, and are held while a state file is written. No blocking lock is held
@@ -45,10 +46,11 @@ pub(crate) mod stale_copies;
 pub mod state_files;
 mod strays;
 
-pub use absent::Orders;
+pub use absent::{Absent, Orders};
 pub use disks::engine_of;
 pub use logs::Unsynced;
 pub(crate) use lost_ends::LostEnd;
+pub use owner::LogOwnership;
 pub use registry::{Changes, EngineInfo, EngineRegistry, Processes};
 pub use role::is_incomplete;
 
@@ -121,8 +123,8 @@ pub struct Engines {
     pub registry: EngineRegistry,
     pub disks: disks::DiskManager,
     pub state_files: Arc<StateFiles>,
-    pub owner: owner::LogOwnership,
-    pub absent: absent::Absent,
+    pub owner: LogOwnership,
+    pub absent: Absent,
     pub(crate) created: created::CreatedLogs,
     pub(crate) lost_ends: lost_ends::LostEnds,
     replicas: Mutex<BTreeMap<LogId, Arc<logs::Replica>>>,
@@ -164,7 +166,7 @@ impl Engines {
     pub fn only(name: &str, engine: Arc<dyn WalEngine>) -> Self {
         let runtime = Arc::<OnceLock<_>>::default();
         let state_files = Arc::new(StateFiles::new(runtime.clone()));
-        let owner = owner::LogOwnership::default();
+        let owner = LogOwnership::default();
         Self {
             registry: EngineRegistry::new(name, engine),
             disks: disks::DiskManager::new(state_files.clone()),
@@ -178,7 +180,7 @@ impl Engines {
             checkpoint_logs: Mutex::default(),
             whole_checkpoint_bytes_max: checkpoints::WHOLE_BYTES_MAX,
             quarantined_with_tails: Mutex::default(),
-            absent: absent::Absent::default(),
+            absent: Absent::default(),
             orders: Orders::default(),
             replaces_directory: false,
             removed_files: None,

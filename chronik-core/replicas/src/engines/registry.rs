@@ -1,6 +1,6 @@
 //! The storage engines of a broker, by the names that topics use. It knows no log.
 //!
-//! Engines are added at the start, and while the broker runs. The locks of [`Processes`] are held with no other.
+//! Engines are added at the start, and while the broker runs. No other lock is taken under those of [`Processes`].
 
 use super::LogError;
 use chronik_core::metadata::engines::{Added, EngineTraits, StorageEngines};

@@ -7,14 +7,15 @@
 //! **Order of effects.** The driver returns its effects in order, under its lock. They are carried out after the lock
 //! is released, except messages to other nodes: these are sent under the lock, since receivers rely on their order.
 //!
-//! **Lock order.** No two locks are held at the same time, except the driver's and then one of these: the watchers',
-//! those of the channel, those of the node's [`Totals`], or that of the [`AckSampler`]. The lock of [`append_queue`] is taken before the driver's.
+//! **Lock order.** The lock of the [`Checkpointer`] and that of [`append_queue`] are taken before the driver's. Under the driver's, one
+//! of these may be taken: the watchers', those of the channel, those of the node's [`Totals`], or that of the [`AckSampler`].
 //!
 //! **Parts.** [`ReplicaHealth`], [`Listed`], [`TierState`] and [`Checkpointer`] never take the driver's lock. All that needs it is a
 //! method of [`Partition`].
 //!
 //! - [`appending`]: batches and markers for the log of a leader.
 //! - [`effects`]: the effects of the driver.
+//! - [`checkpointer`]: what is stored beside the log. [`health`]: what is wrong with the log.
 //! - [`compacting`]: what compaction needs.
 //! - [`append_queue`]: the order of transactional batches while their transaction is being verified.
 //! - [`completions`]: the queue of the log's completions.

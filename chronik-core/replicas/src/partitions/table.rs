@@ -11,8 +11,8 @@
 //! are reported under the same lock.
 //!
 //! **Lock order.** `assigning` is held while logs are opened and deleted. Then come `backlog`, which makes it one step to read an
-//! assignment and to apply it, `sessions`, and `replicas`. The parts [`Assignments`], [`OfflineReplicas`] and [`SoftDeletedLogs`] have
-//! their own locks, which come last.
+//! assignment and to apply it, `sessions`, `replicas`, and the locks of a replica. The locks of [`Assignments`] and [`OfflineReplicas`]
+//! come after these. Those of [`SoftDeletedLogs`] come before those of the engines.
 
 mod assignments;
 mod backlog;
@@ -29,8 +29,8 @@ mod shortened;
 pub mod soft_deleted;
 pub mod waits;
 
-use self::assignments::Assignments;
-use self::offline_replicas::OfflineReplicas;
+pub use self::assignments::Assignments;
+pub use self::offline_replicas::OfflineReplicas;
 use self::open_replicas::OpenReplicas;
 use super::Partition;
 use super::future_logs::FutureLogs;
@@ -139,7 +139,7 @@ pub struct PartitionTable {
     context: PartitionContext,
     replicas: RwLock<OpenReplicas>,
     pub assignments: Assignments,
-    pub offline: OfflineReplicas,
+    pub offline_replicas: OfflineReplicas,
     backlog: Mutex<backlog::Backlog>,
     backlog_ended: tokio::sync::Notify,
     claim_ended: tokio::sync::Notify,
@@ -174,7 +174,7 @@ impl PartitionTable {
             quarantine: Default::default(),
             engines,
             soft_deleted: SoftDeletedLogs::default(),
-            offline: OfflineReplicas::new(context.runtime.clone()),
+            offline_replicas: OfflineReplicas::new(context.runtime.clone()),
             context,
             replicas: RwLock::default(),
             assignments: Assignments::default(),
@@ -221,7 +221,7 @@ impl PartitionTable {
     /// The number of logs that [`Self::assign_within`] has yet to check in the background. `None` if it has ended.
     pub fn unchecked(&self) -> Option<usize> {
         self.is_checking.load(Ordering::Relaxed).then(|| {
-            let (open, failed) = (self.len(), self.offline.unopened().len());
+            let (open, failed) = (self.len(), self.offline_replicas.unopened().len());
             self.assignments.len().saturating_sub(open + failed)
         })
     }
@@ -283,7 +283,7 @@ impl PartitionTable {
             while opening.len() < OPENING_MAX
                 && let Some((mut wanted, how)) = waiting.pop()
             {
-                wanted.may_create &= !self.offline.may_hide_loss(&wanted);
+                wanted.may_create &= !self.offline_replicas.may_hide_loss(&wanted);
                 wanted.is_replaceable &= !self.totals().damage.holds(wanted.id);
                 let (id, engines) = (wanted.id, self.engines.clone());
                 let terms = Terms {
@@ -316,10 +316,10 @@ impl PartitionTable {
                 None => return failures,
                 Some(Ok((id, Ok(opened)))) => self.add_opened(id, opened),
                 Some(Ok((id, Err(missing @ OpenError::Missing { .. }))))
-                    if self.get(id.topic, id.partition).is_none() && !self.offline.awaits_engine(id) =>
+                    if self.get(id.topic, id.partition).is_none() && !self.offline_replicas.awaits_engine(id) =>
                 {
                     self.report_missing(id, &missing);
-                    self.offline.add_missing(id);
+                    self.offline_replicas.add_missing(id);
                 }
                 Some(Ok((id, Err(failure)))) => {
                     self.record_failure(id, &failure);
@@ -366,7 +366,7 @@ impl PartitionTable {
         let Opened { wanted, log, mut recovered, replayed_bytes, skipped, mut offline_until, lost, former_end, .. } =
             opened;
         lock(&self.totals().lost_records).extend(lost.map(|lost| (id, lost)));
-        if self.offline.is_refilling(id) {
+        if self.offline_replicas.is_refilling(id) {
             // The leader may still expect the records of the log on the offline disk.
             offline_until = Some(OfflineUntil::Attached);
         }
@@ -387,8 +387,8 @@ impl PartitionTable {
             self.record_refill(&wanted, recovered.log.end);
         }
         skipped.into_iter().for_each(|offset| self.totals().damage.report(id, offset, true));
-        self.offline.forget(id);
-        former_end.into_iter().for_each(|end| self.offline.add_former_end(id, end));
+        self.offline_replicas.forget(id);
+        former_end.into_iter().for_each(|end| self.offline_replicas.add_former_end(id, end));
         self.soft_deleted.forget(id);
         if recovered.is_damaged() {
             tracing::error!(
@@ -396,7 +396,7 @@ impl PartitionTable {
                 partition = wanted.id.partition,
                 "the log was reopened without records that had been committed"
             );
-            self.offline.add_damaged(wanted.id);
+            self.offline_replicas.add_damaged(wanted.id);
         }
         let mut backlog = lock(&self.backlog);
         let sessions = lock(&self.sessions);
@@ -435,7 +435,7 @@ impl PartitionTable {
         let is_idle = wanted.role_change.epoch < LeaderEpoch(0);
         let is_alone =
             matches!(&wanted.role_change.part, Part::Lead { membership, .. } if membership.in_sync.len() <= 1);
-        is_idle || is_alone || self.engines.absent.is_given_up(wanted.id) || self.offline.is_damaged(wanted.id)
+        is_idle || is_alone || self.engines.absent.is_given_up(wanted.id) || self.offline_replicas.is_damaged(wanted.id)
     }
 
     /// Handles an event of the replication channel.
@@ -466,7 +466,7 @@ impl PartitionTable {
 
     /// Lets these logs get new checkpoints. Otherwise the next start would report their losses again.
     pub fn losses_are_reported(&self) {
-        self.offline
+        self.offline_replicas
             .damaged()
             .iter()
             .filter_map(|id| self.get(id.topic, id.partition))
@@ -475,7 +475,7 @@ impl PartitionTable {
 
     /// Damaged logs, and logs that cannot be opened for another reason that a retry does not remove.
     pub fn unusable(&self) -> Vec<LogId> {
-        let mut unusable = self.offline.unusable();
+        let mut unusable = self.offline_replicas.unusable();
         unusable.extend(
             self.all().iter().filter(|partition| partition.health.is_damaged()).map(|partition| partition.id()),
         );
@@ -484,7 +484,7 @@ impl PartitionTable {
 
     /// Logs that have failed or could not be opened, ordered by id. The controller uses them to choose leaders.
     pub fn offline(&self) -> Vec<LogId> {
-        let mut offline = BTreeSet::from_iter(self.offline.unopened());
+        let mut offline = BTreeSet::from_iter(self.offline_replicas.unopened());
         offline.extend(
             self.may_be_offline().iter().filter(|partition| partition.is_offline()).map(|partition| partition.id()),
         );
@@ -495,7 +495,7 @@ impl PartitionTable {
     pub fn has_no_log(&self, id: LogId) -> bool {
         match self.get(id.topic, id.partition) {
             Some(partition) => partition.listed.may_be_offline() && self.engines.waits_for_disk(id),
-            None => self.offline.is_unopened(id),
+            None => self.offline_replicas.is_unopened(id),
         }
     }
 
@@ -511,7 +511,7 @@ impl PartitionTable {
 
     fn unassign(&self, id: LogId) {
         self.assignments.remove(id);
-        self.offline.forget(id);
+        self.offline_replicas.forget(id);
         self.future_logs.forget(id);
         self.totals().refusing.remove(id);
         self.totals().hiding.remove(id);

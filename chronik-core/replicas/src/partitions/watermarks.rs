@@ -128,7 +128,7 @@ impl PartitionTable {
     /// checkpoint shows that.
     pub fn short_logs(&self, node: NodeId, image: &Image, was_stop_clean: bool) -> Vec<(LogId, StoredWatermark)> {
         let all = lock(&self.totals().watermarks.latest).clone();
-        let missing = BTreeSet::from_iter(self.offline.missing());
+        let missing = BTreeSet::from_iter(self.offline_replicas.missing());
         let (mut short, mut unopened) = (Vec::new(), Vec::new());
         for (id, stored) in all {
             if !self.is_persistent(id) || !image.expects_records(node, id, stored) {
@@ -171,7 +171,7 @@ impl PartitionTable {
     fn keeps_watermark(&self, partition: &Partition, new: Option<StoredWatermark>) -> bool {
         let id = partition.id();
         let Some(stored) = self.totals().watermarks.get(id) else { return false };
-        if self.offline.has_former_end(id) {
+        if self.offline_replicas.has_former_end(id) {
             return true;
         }
         let Some((node, image)) = self.engines().owner.metadata() else { return false };

@@ -14,7 +14,7 @@ use std::path::Path;
 const NAMED_MAX: usize = 10;
 /// OpenSSL reads only one block of a file. On the whole file, it fails or drops the other certificates.
 const REMEDY: &str = "Its first line must be exactly -----BEGIN CERTIFICATE-----, and its last one -----END CERTIFICATE-----, in \
-    UTF-8 and without indentation. Copy a block in another format into a file of its own, and convert it with `openssl x509` \
+    UTF-8 and with nothing else in these lines. Copy a block in another format into a file of its own, and convert it with `openssl x509` \
     or `openssl pkcs7 -print_certs`";
 
 /// Like [`in_text`]. A file that cannot be read has none: its reader reports that.
@@ -38,7 +38,7 @@ pub fn in_text(pem: &[u8], source: &str) -> Vec<String> {
 
 /// The numbers of the lines in which skipped certificates begin.
 fn find(pem: &[u8]) -> Vec<usize> {
-    let (mut starts, mut offset, mut number, mut follows_begin) = (Vec::new(), 0, 1, false);
+    let (mut starts, mut offset, mut number, mut is_in_block) = (Vec::new(), 0, 1, false);
     for line in pem.split_inclusive(|byte| b"\r\n".contains(byte)) {
         let text = plain(line);
         // Two sequences, and the version 3. The lengths may have the byte of a line end.
@@ -46,10 +46,10 @@ fn find(pem: &[u8]) -> Vec<usize> {
         // A sequence in a sequence. A private key has a number there.
         let is_base64 = matches!(line.trim_ascii(), [b'M', b'I', b'I', _, _, _, b'C', b'B' | b'C', ..]);
         let range = offset..offset + line.len();
-        if has_begin(&text) || is_base64 && !follows_begin || range.clone().any(is_der) {
+        if has_begin(&text) || is_base64 && !is_in_block || range.clone().any(is_der) {
             starts.push((number, range.clone()));
         }
-        follows_begin = text.contains("BEGIN") || follows_begin && text.is_empty();
+        is_in_block = text.contains("-BEGIN") || is_in_block && !text.contains("-END");
         (offset, number) = (range.end, number + usize::from(line.ends_with(b"\n")));
     }
     // The line in which the next certificate begins may end this one.
@@ -137,6 +137,11 @@ mod tests {
         for pem in [pem.replace('\n', "\r\n"), pem.replace('\n', "\r"), pem.replace("-\n", "- \n"), pem] {
             assert_eq!((count_read(pem.as_bytes()), in_text(pem.as_bytes(), "file")), (2, Vec::new()), "{pem}");
         }
+    }
+
+    #[test]
+    fn a_sequence_inside_a_certificate_begins_no_other_one() {
+        assert_eq!(find(ONE.replace("AgIU", "MIIBszCC").as_bytes()), [0; 0]);
     }
 
     #[test]

@@ -11,10 +11,10 @@ use bytes::Bytes;
 use chronik_core::batch::Batch;
 use chronik_core::ids::NodeId;
 use chronik_kafka::callers::{CallerError, CallerRequests};
+use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::produce::{
     PartitionProduceData, PartitionProduceResponse, ProduceRequest, ProduceResponse,
 };
-use chronik_proto_kafka::{ErrorCode, Uuid};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -35,6 +35,7 @@ impl PeerLiveness {
     }
 
     /// Returns since when this node has had no contact with a leader. `None` if it leads, or has heard from the leader.
+    /// A learner never starts an election, so Raft does not detect this.
     pub fn check_leader(&mut self, own: NodeId, leader: Option<NodeId>, now: Monotonic) -> Option<Monotonic> {
         let heard = |node| self.heard.get(&node).copied().unwrap_or_default();
         let has_contact = leader.is_some_and(|it| it == own || now.0.saturating_sub(heard(it).0) < self.silence_max);

@@ -203,7 +203,7 @@ impl DiskManager {
 }
 
 impl Engines {
-    /// Gives the node several disks. They need [`Self::state_files`], and are started with the replicas.
+    /// Gives the node several disks. They need [`StateFiles::keep_in`], and are started with the replicas.
     pub fn set_disks(&mut self, setup: Setup) {
         self.disks.set = Some(DiskSet {
             visit_locks: setup.directories.iter().map(|_| Arc::default()).collect(),

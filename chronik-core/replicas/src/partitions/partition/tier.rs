@@ -68,7 +68,7 @@ pub trait Uploaded: Send + Sync {
     fn forget_missed_trim(&self, log: LogId);
 }
 
-/// Where the records of a replica are. Its locks are held with no other.
+/// Where the records of a replica are. No lock is taken under `pointer` or `uploaded_gap`.
 pub struct TierState {
     log: Arc<dyn Wal>,
     pointer: Mutex<Option<Pointer>>,

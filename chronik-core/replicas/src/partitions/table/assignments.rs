@@ -1,4 +1,4 @@
-//! The replicas that the metadata gives this broker, also those whose logs are not open. Its lock is taken last.
+//! The replicas that the metadata gives this broker, also those whose logs are not open.
 
 use super::Assignment;
 use chronik_core::ids::{LeaderEpoch, LogId, Offset};

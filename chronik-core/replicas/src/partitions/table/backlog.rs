@@ -84,7 +84,7 @@ impl PartitionTable {
 
     /// Whether an open replica can get this assignment. Otherwise it is opened again.
     fn keeps_log(&self, wanted: &Assignment) -> bool {
-        self.engines.is_own(wanted.id) && !self.offline.must_reach_former_end(wanted)
+        self.engines.is_own(wanted.id) && !self.offline_replicas.must_reach_former_end(wanted)
     }
 
     /// The caller holds `assigning`.
@@ -102,7 +102,7 @@ impl PartitionTable {
                 }
                 Some(open)
                     if open.health.needs_refill()
-                        && self.offline.is_replaced(&wanted)
+                        && self.offline_replicas.is_replaced(&wanted)
                         && !self.totals().damage.holds(id) =>
                 {
                     waiting.push((wanted, Opening::Replace))
@@ -152,7 +152,7 @@ impl PartitionTable {
     /// Whether a replica that is not open may still be in the backlog.
     pub fn is_being_opened(&self, id: LogId) -> bool {
         let has_task = lock(&self.backlog).has_task;
-        has_task && self.assignments.contains(id) && !self.offline.is_unopened(id)
+        has_task && self.assignments.contains(id) && !self.offline_replicas.is_unopened(id)
     }
 
     /// Deletes replicas that the metadata has removed from this broker, with their logs. A log whose deletion

@@ -24,7 +24,7 @@ use std::sync::atomic::Ordering;
 impl PartitionTable {
     /// Whether the replica's log has failed, or could not be opened.
     pub(in crate::partitions) fn is_out_of_service(&self, id: LogId) -> bool {
-        let is_unopened = self.offline.is_unopened(id);
+        let is_unopened = self.offline_replicas.is_unopened(id);
         is_unopened || self.get(id.topic, id.partition).is_some_and(|partition| partition.has_failed())
     }
 
@@ -49,7 +49,7 @@ impl PartitionTable {
     /// The logs that the next heartbeat reports as offline.
     pub fn report_offline(&self, image: &Image) -> Vec<LogId> {
         let offline = self.offline_or_full(image);
-        self.offline.report(offline)
+        self.offline_replicas.report(offline)
     }
 
     /// Whether the log of a deleted topic is known to be missing, or lacks its disk.
@@ -60,7 +60,7 @@ impl PartitionTable {
     /// Lets a replica of an offline disk continue on these, if nothing depends on its records or they are given up.
     pub(in crate::partitions) async fn refill(&self, id: LogId, disks: Vec<Number>, is_given_up: bool) {
         let choose = |wanted: &Assignment| {
-            let is_allowed = if wanted.is_only_copy { is_given_up } else { self.offline.is_replaced(wanted) };
+            let is_allowed = if wanted.is_only_copy { is_given_up } else { self.offline_replicas.is_replaced(wanted) };
             let next_epoch = LeaderEpoch(wanted.role_change.epoch.0.saturating_add(1));
             let why = if wanted.is_only_copy { Relocation::GivenUp(next_epoch) } else { Relocation::Refill };
             (is_allowed && self.is_out_of_service(id)).then_some(why)
@@ -131,9 +131,9 @@ impl PartitionTable {
             if !wanted.is_only_copy {
                 // A replica that is listed as offline would miss the election.
                 if why == Relocation::Refill {
-                    self.offline.begin_refill(id);
+                    self.offline_replicas.begin_refill(id);
                 } else {
-                    self.offline.forget_retries(id);
+                    self.offline_replicas.forget_retries(id);
                 }
                 self.remove(id);
             }
@@ -144,7 +144,7 @@ impl PartitionTable {
         self.soft_deleted.forget(id);
         Copies::of(&self.engines, id).relocate(disks, why).await;
         tracing::warn!(topic = wanted.topic, partition = id.partition, "{message}");
-        self.offline.retry_now(id);
+        self.offline_replicas.retry_now(id);
         if why == Relocation::Promotion {
             report(self.open(vec![(wanted, Opening::Existing)]).await);
         }
@@ -170,7 +170,7 @@ impl PartitionTable {
             };
             let wanted = self.assignments.get(id);
             let Some(wanted) = wanted.filter(|wanted| may_put_back(wanted) && is_due()) else { return Ok(()) };
-            self.offline.forget_retries(id);
+            self.offline_replicas.forget_retries(id);
             self.remove(id);
             wanted
         };

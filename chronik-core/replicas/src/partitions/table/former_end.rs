@@ -82,7 +82,7 @@ impl KnownEnd {
 
 impl PartitionTable {
     pub(super) fn known_end(&self, id: LogId) -> KnownEnd {
-        let former = self.offline.former_end(id);
+        let former = self.offline_replicas.former_end(id);
         KnownEnd { former, stored: self.totals().watermarks.get(id), is_given_up: self.engines.absent.is_given_up(id) }
     }
 }

@@ -1,6 +1,6 @@
 //! Why replicas are offline, when their logs are tried again, and what the controller knows of that. It opens no log.
 //!
-//! It holds one of its locks at a time, and calls nothing meanwhile.
+//! It holds one of its locks at a time.
 
 use super::former_end::{FormerEnd, leads};
 use super::offline_reports::OfflineReports;

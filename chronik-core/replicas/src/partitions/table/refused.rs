@@ -68,7 +68,7 @@ impl PartitionTable {
             let is_counted_on = state.depends_on(node);
             let waits =
                 if is_counted_on { is_damaged || kind == Unusable::Stray } else { is_damaged && damage.would_hold(id) };
-            let has_damaged_end = storage == BUILT_IN && self.offline.has_damaged_end(id);
+            let has_damaged_end = storage == BUILT_IN && self.offline_replicas.has_damaged_end(id);
             waits.then_some(Unopened { id, leader, epoch: state.leader_epoch, has_damaged_end, is_counted_on })
         };
         self.refused(..).into_iter().chain(self.failed(|it| it.health.needs_refill())).filter_map(unopened).collect()
@@ -83,17 +83,17 @@ impl PartitionTable {
 
     pub fn record_leader(&self, id: LogId, epoch: LeaderEpoch, is_intact: bool, until: Monotonic) {
         if self.assignments.contains(id) {
-            self.offline.add_leader(id, epoch, is_intact, until);
+            self.offline_replicas.add_leader(id, epoch, is_intact, until);
         }
         if is_intact {
-            self.offline.retry_now(id);
+            self.offline_replicas.retry_now(id);
         }
     }
 
     /// A repair that fills the log again has verified a replica, too. A node without repairs cannot ask.
     pub(super) fn has_intact_leader(&self, wanted: &Assignment) -> bool {
         !self.totals().damage.would_hold(wanted.id)
-            || self.offline.is_leader_intact(wanted.id, wanted.role_change.epoch) == Some(true)
+            || self.offline_replicas.is_leader_intact(wanted.id, wanted.role_change.epoch) == Some(true)
     }
 
     /// An intact leader has all committed records of the log, unless an election since its last ones may have lost some.
@@ -111,7 +111,7 @@ impl PartitionTable {
 
     /// The replicas in this range that no retry can open, with the reasons.
     fn refused(&self, range: impl RangeBounds<LogId>) -> Vec<(Assignment, Refusal)> {
-        let refused = self.offline.refusals(range);
+        let refused = self.offline_replicas.refusals(range);
         refused.into_iter().filter_map(|(id, why)| Some((self.assignments.get(id)?, why))).collect()
     }
 
@@ -126,14 +126,14 @@ impl PartitionTable {
         let waiting = self
             .failed(|it| it.health.is_damaged())
             .into_iter()
-            .filter(|(replica, _)| self.offline.has_damaged_leader(replica));
+            .filter(|(replica, _)| self.offline_replicas.has_damaged_leader(replica));
         for (replica, (kind, why)) in self.refused(..).into_iter().chain(waiting) {
             match self.engines.registry.is_missing(&replica.storage) {
                 true => add(&replica, why, false),
                 false => {
                     refused.push((name(&replica), why));
                     let can_give_up_end = replica.can_give_up_end();
-                    let awaits_leader = self.offline.has_damaged_leader(&replica);
+                    let awaits_leader = self.offline_replicas.has_damaged_leader(&replica);
                     let kind =
                         if awaits_leader && kind == Unusable::Damaged { Unusable::DamagedLikeLeader } else { kind };
                     refusals.push(RefusedLog { log: replica.id, topic: replica.topic, why: kind, can_give_up_end });

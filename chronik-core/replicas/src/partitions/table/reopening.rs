@@ -118,10 +118,10 @@ impl PartitionTable {
         // The repair reports damaged records.
         let is_refused = !failure.is_retriable() && !matches!(failure, OpenError::Log { .. });
         if open.is_some() && is_only_copy && is_refused {
-            self.offline.add_refused(id, failure.as_refusal());
+            self.offline_replicas.add_refused(id, failure.as_refusal());
         }
         match open {
-            None => self.offline.add_unopened(id, (!failure.is_retriable()).then(|| failure.as_refusal())),
+            None => self.offline_replicas.add_unopened(id, (!failure.is_retriable()).then(|| failure.as_refusal())),
             Some(open) if failure.is_damage() && !matches!(failure, OpenError::Lost { .. }) => {
                 open.health.set_damaged()
             }
@@ -131,7 +131,7 @@ impl PartitionTable {
             self.totals().damage.report(id, *offset, true);
         }
         let storage_at_start = self.assignments.get(id).filter(|it| !it.may_create).map(|it| it.storage);
-        self.offline.record_failure(id, failure, storage_at_start);
+        self.offline_replicas.record_failure(id, failure, storage_at_start);
     }
 
     /// Lets replicas notice that the process of their engine has ended, and retries at once the logs of engines that are back.
@@ -146,9 +146,9 @@ impl PartitionTable {
             let engine = self.engines.paired_log(id).map_or(storage, |log| log.serving().engine);
             let has_restarted = changes.restarted.contains(&engine);
             if changes.has_new_engine {
-                self.offline.retry_now(id);
+                self.offline_replicas.retry_now(id);
             } else if has_restarted {
-                self.offline.end_pause(id);
+                self.offline_replicas.end_pause(id);
             }
             if has_restarted && self.engines.waits_for_disk(id) {
                 // Its read errors are no longer a demotion reason for the whole node.
@@ -176,13 +176,13 @@ impl PartitionTable {
     /// How to open a failed or unopened log; `None` if nothing can be done now.
     fn opening(&self, id: LogId) -> Option<(Assignment, Opening)> {
         let wanted = self.assignments.get(id)?;
-        let is_replaced = self.offline.is_replaced(&wanted);
+        let is_replaced = self.offline_replicas.is_replaced(&wanted);
         let is_loss_known = self.is_loss_known(&wanted);
         let Some(open) = self.get(id.topic, id.partition) else {
             if is_loss_known && !is_replaced {
                 return Some((wanted, Opening::Shortened));
             }
-            let is_permanent = self.offline.is_unusable(id)?;
+            let is_permanent = self.offline_replicas.is_unusable(id)?;
             return (!is_permanent || is_replaced).then_some((wanted, Opening::Existing));
         };
         if !open.has_failed() || open.is_closed() {
@@ -193,7 +193,7 @@ impl PartitionTable {
             (false, true) => Others::Replace,
             (false, false) => Others::DependOnIt,
         };
-        if others == Others::DependOnIt && self.offline.is_lacking(id) {
+        if others == Others::DependOnIt && self.offline_replicas.is_lacking(id) {
             return None;
         }
         // Without another leader, its intact records are better than none.
@@ -208,11 +208,11 @@ impl PartitionTable {
     /// Reopens the logs that are due. Returns the number of attempts, and the failures.
     pub async fn reopen(&self) -> (usize, Vec<OpenError>) {
         let now = self.context.runtime.monotonic();
-        let mut due = self.offline.unopened();
+        let mut due = self.offline_replicas.unopened();
         due.extend(
             self.may_be_offline().iter().filter(|partition| partition.has_failed()).map(|partition| partition.id()),
         );
-        due.retain(|id| self.offline.is_due(*id, now));
+        due.retain(|id| self.offline_replicas.is_due(*id, now));
         due.retain(|id| !self.engines.waits_for_disk(*id));
         let (mut attempts, mut failures) = (0, Vec::new());
         for round in due.chunks(OPENING_MAX) {

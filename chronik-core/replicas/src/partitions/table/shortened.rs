@@ -17,7 +17,7 @@ const REPORTED_MAX: usize = 2_000;
 impl PartitionTable {
     /// The shortened logs of eligible replicas. That of a restored topic may be missing altogether, and waits for an operator.
     fn eligible_shortened(&self, image: &Image) -> Vec<ShortenedLog> {
-        let lacking = self.offline.lacking();
+        let lacking = self.offline_replicas.lacking();
         let shortened = |log: LogId| {
             let state = image.partition(log.topic, log.partition)?;
             if !state.elr.contains(&self.context.node) || self.soft_deleted.contains(log) {
@@ -41,7 +41,7 @@ impl PartitionTable {
     /// the replica is recorded as offline.
     pub(super) fn is_loss_known(&self, wanted: &Assignment) -> bool {
         let id = wanted.id;
-        let is_lacking = self.offline.is_lacking(id);
+        let is_lacking = self.offline_replicas.is_lacking(id);
         if !is_lacking || self.soft_deleted.contains(id) {
             return false;
         }
@@ -49,7 +49,7 @@ impl PartitionTable {
         let Some(state) = image.partition(id.topic, id.partition) else { return false };
         let is_offline = image.broker(node).is_some_and(|broker| broker.offline.binary_search(&id).is_ok());
         let is_complete = state.isr.contains(&node) || state.elr.contains(&node);
-        let is_current = !self.offline.is_withdrawn(id);
+        let is_current = !self.offline_replicas.is_withdrawn(id);
         is_offline && is_current && !is_complete && state.leader_epoch == wanted.role_change.epoch
     }
 }

@@ -8,7 +8,6 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -32,9 +31,8 @@ fn connections() -> usize {
     CONNECTIONS_MAX.min(descriptors / 2 - OTHER_DESCRIPTORS)
 }
 
-fn chronik(dir: &Path, arguments: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
-    command.args(arguments).current_dir(dir).env_clear().stdin(Stdio::null()).output().expect("it runs")
+fn chronik(dir: &Path, arguments: &[&str]) -> Ran {
+    bare(dir, arguments.iter().copied()).run()
 }
 
 fn framed(request: &[u8]) -> Vec<u8> {
@@ -66,8 +64,8 @@ fn unfinished_logins_are_bounded(tls: bool) {
     let dir = home.path();
     std::fs::write(dir.join("password"), "secret").expect("written");
     let create = ["user", "create", "admin", "--super", "--verifier", "admin.json", "--new-password-file", "password"];
-    assert!(chronik(dir, &create).status.success());
-    assert!(chronik(dir, &["cluster", "certs", "certs", "--nodes", "1"]).status.success());
+    chronik(dir, &create).ok();
+    chronik(dir, &["cluster", "certs", "certs", "--nodes", "1"]).ok();
     // More connections than the limits for all clients, so that only the limits for logins apply.
     let mut settings = vec![
         "limits.connections=20000",
@@ -88,7 +86,7 @@ fn unfinished_logins_are_bounded(tls: bool) {
         words.extend(if tls { ["--ca", "certs/ca.pem"] } else { ["--mechanism", "PLAIN"] });
         chronik(dir, &words)
     };
-    assert!(log_in().status.success());
+    log_in().ok();
     let before = broker.resident_bytes();
 
     let beginnings = beginnings(tls);
@@ -116,12 +114,12 @@ fn unfinished_logins_are_bounded(tls: bool) {
         // For a moment, all connection slots may be taken by clients that have just come.
         let end = Instant::now() + Duration::from_secs(4);
         let mut output = log_in();
-        while !output.status.success() && Instant::now() < end {
+        while !output.is_ok() && Instant::now() < end {
             output = log_in();
         }
         let used = broker.resident_bytes().saturating_sub(before);
         done.store(true, Ordering::Relaxed);
-        assert!(output.status.success(), "another client logs in: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(output.is_ok(), "another client logs in: {}", output.err);
         println!("{count} unfinished logins, tls = {tls}: {} KiB", used >> 10);
         assert!(used < MEMORY_MAX, "{used} bytes");
     });
@@ -130,7 +128,7 @@ fn unfinished_logins_are_bounded(tls: bool) {
         let ended = std::io::copy(&mut stream, &mut std::io::sink());
         assert!(!ended.is_err_and(|why| why.kind() == ErrorKind::WouldBlock), "the broker closes the connection");
     }
-    assert!(log_in().status.success());
+    log_in().ok();
 }
 
 #[test]

@@ -4,8 +4,8 @@
 //! Each begins with the deletion of all groups and topics.
 
 use crate::broker::{self, Client, Running, until};
+use crate::executable::run;
 use crate::group_test::at_once;
-use crate::mistakes::run;
 use crate::producer::coordinator;
 use chronik_proto_kafka::ErrorCode;
 use std::io::{BufRead, BufReader};

@@ -1,7 +1,6 @@
 //! `chronik cluster bundle` has the parts of all nodes that answer, and none of the secrets that the test plants.
 
-use crate::executable::TIMEOUT;
-use crate::mistakes::{Said, run};
+use crate::executable::{Ran, Run, TIMEOUT, program, run};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use chronik_client::security::{Login, Secret, Security};
@@ -44,9 +43,9 @@ fn refusing_server() -> String {
 /// The files of an archive, by their paths.
 fn unpack(dir: &Path, archive: &str) -> BTreeMap<String, String> {
     let tar = |args: &[&str]| {
-        let output = Command::new("tar").args(args).current_dir(dir).output().expect("tar runs");
-        assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
-        String::from_utf8(output.stdout).expect("text")
+        let ran = Command::new("tar").args(args).current_dir(dir).run().text().ok();
+        assert!(ran.err.is_empty(), "{ran:?}");
+        ran.out
     };
     let file = |path: &str| (path.trim_start_matches("chronik-bundle/").to_owned(), tar(&["-xzOf", archive, path]));
     tar(&["-tzf", archive]).lines().map(file).collect()
@@ -105,7 +104,7 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
             library.display()
         );
         write(&format!("{node}.toml"), &config);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.args(["serve", "--config", &format!("{node}.toml")]).current_dir(dir).env_clear();
         command.env("ANY_VARIABLE", "planted-variable");
         match node {
@@ -137,8 +136,8 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
     by("admin", "topic create t --partitions 1 --config retention.ms=123456789").ok();
     by("admin", "produce t --file records -k :").ok();
     assert!(by("admin", "consume t --from-beginning --exit-at-end").ok().out.contains(PLANTED));
-    assert!(!by("admin", "broker configure ssl.key.password=planted-configuration").is_ok);
-    assert!(!run(dir, &[], &format!("topic list {}", login("admin", "wrong"))).is_ok);
+    assert!(!by("admin", "broker configure ssl.key.password=planted-configuration").is_ok());
+    assert!(!run(dir, &[], &format!("topic list {}", login("admin", "wrong"))).is_ok());
     write("2.toml", "storage.plugin.options = 'planted-in-a-broken-file\nplanted-key = 1\n");
     second.signal(rustix::process::Signal::HUP);
     for line in ["nothing was changed", "planted-option", "planted-key-id", "no connection through the proxy"] {
@@ -156,7 +155,7 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
         assert!(!keys.is_empty(), "{file}");
         secrets.extend(keys);
     }
-    let check = |said: Said, archive: &str, nodes: &[i32]| {
+    let check = |said: Ran, archive: &str, nodes: &[i32]| {
         let (said, files) = (said.ok(), unpack(dir, archive));
         for (path, text) in &files {
             let found = text.lines().find(|line| secrets.iter().any(|secret| line.contains(secret)));

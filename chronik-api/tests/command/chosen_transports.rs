@@ -1,12 +1,11 @@
 //! Choices for the links between nodes: those without effect, the fallback, and the local address.
 
-use crate::executable::TIMEOUT;
-use crate::isolation::nodes::{Nodes, PROGRAM};
-use crate::mistakes::run;
+use crate::executable::{TIMEOUT, program, run};
+use crate::isolation::nodes::Nodes;
 use chronik_kit::broker::Process;
 use chronik_kit::wait::Wait;
 use std::net::{IpAddr, TcpListener, UdpSocket};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 /// Two nodes. The second one has these flags.
 fn started(flags: &[&str]) -> Nodes {
@@ -71,11 +70,11 @@ fn links_leave_from_the_local_address() {
     // This address is reserved for documentation, so no machine has it. Nothing is sent.
     let said = run(home.path(), &[], "config check --config node.toml --set replication.local_address=192.0.2.1");
     assert!(
-        !said.is_ok && format!("{said:?}").contains("is 192.0.2.1, which this machine cannot send from"),
+        !said.is_ok() && format!("{said:?}").contains("is 192.0.2.1, which this machine cannot send from"),
         "{said:?}"
     );
 
-    let mut command = Command::new(PROGRAM);
+    let mut command = program();
     command.args(["serve", "--bootstrap", "--config", "node.toml"]).current_dir(home.path());
     let _node = Process::spawn(command.stdout(Stdio::null())).expect("it starts");
     let from = Wait::at_most(TIMEOUT).until("the node dials", || peer.accept().map(|(_, from)| from).ok());

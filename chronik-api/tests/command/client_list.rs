@@ -3,8 +3,7 @@
 use crate::any_broker;
 use crate::broker::{NAMED_PRODUCE, batch, produce_to, sealed};
 use crate::disks::Cluster;
-use crate::executable::{Broker, Connection, TIMEOUT, header};
-use crate::mistakes::{Said, run};
+use crate::executable::{Broker, Connection, Ran, TIMEOUT, header, run};
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
 use chronik_kit::wait::Wait;
@@ -29,7 +28,7 @@ impl<'a> Commands<'a> {
         Self { dir, options: format!("--bootstrap {} {login}", broker.address).trim_end().to_owned() }
     }
 
-    fn run(&self, line: &str) -> Said {
+    fn run(&self, line: &str) -> Ran {
         run(self.dir, &[], &format!("{line} --timeout 60 {}", self.options))
     }
 

@@ -1,13 +1,12 @@
 //! `cluster status`, `check-links`, `transport` and `upgrade` over a listener for clients, and over the admin port.
 
-use crate::executable::TIMEOUT;
-use crate::mistakes::{Said, run};
+use crate::executable::{Ran, TIMEOUT, program, run};
 use chronik_kit::broker::Process;
 use chronik_kit::ports::free_port;
 use chronik_kit::wait::Wait;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 struct Node {
     process: Process,
@@ -28,7 +27,7 @@ fn start(dir: &Path, node: usize, voter: u16) -> Node {
          tls = {{ ca = 'certs/ca.pem', cert = 'certs/node-{node}.pem', key = 'certs/node-{node}.key' }}\n"
     );
     std::fs::write(dir.join(format!("{node}.toml")), config).expect("written");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    let mut command = program();
     command.args(["serve", "--config", &format!("{node}.toml")]).current_dir(dir).env_clear();
     command.args(["--bootstrap", "--first-user", "admin.json"].iter().filter(|_| is_first));
     let process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null())).expect("it starts");
@@ -48,10 +47,10 @@ fn home() -> tempfile::TempDir {
 }
 
 /// Repeats a command until it succeeds with the expected output.
-fn until(command: impl Fn() -> Said, is_expected: impl Fn(&str) -> bool) -> String {
+fn until(command: impl Fn() -> Ran, is_expected: impl Fn(&str) -> bool) -> String {
     Wait::at_most(TIMEOUT).pause_ms(200).until("the expected output", || {
         let said = command();
-        if said.is_ok && is_expected(&said.out) { Ok(said.out) } else { Err(format!("{said:?}")) }
+        if said.is_ok() && is_expected(&said.out) { Ok(said.out) } else { Err(format!("{said:?}")) }
     })
 }
 
@@ -118,7 +117,7 @@ fn a_login_or_a_profile_suffices_and_shows_only_what_the_user_may_describe() {
     for (user, named) in [("admin", "secret-"), ("reader", "(hidden)-")] {
         let said = by(user, "cluster health --can-stop 2");
         assert!(
-            !said.is_ok && said.out.contains(named) && said.out.contains("secret") == (user == "admin"),
+            !said.is_ok() && said.out.contains(named) && said.out.contains("secret") == (user == "admin"),
             "{said:?}"
         );
     }

@@ -1,13 +1,12 @@
 //! Tests of the executable as a user runs it: start, example commands, stop, and the files afterwards.
 
 use crate::any_broker;
+use crate::executable::{PROGRAM, Ran, Run, program};
 use chronik_kit::broker::Process;
 use rustix::process::Signal;
 use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output, Stdio};
-
-const CHRONIK: &str = env!("CARGO_BIN_EXE_chronik");
+use std::process::{Command, Stdio};
 
 /// A broker with its own directory and free ports.
 struct Broker {
@@ -64,27 +63,22 @@ fn with_any_broker(test: impl FnOnce(&Path, &str)) {
 }
 
 pub fn chronik(dir: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(CHRONIK);
+    let mut command = program();
     command.args(arguments).current_dir(dir).env_remove("CHRONIK_BOOTSTRAP").env_remove("CHRONIK_CONFIG");
     command
 }
 
-fn run(dir: &Path, arguments: &[&str]) -> Output {
-    chronik(dir, arguments).stdin(Stdio::null()).output().expect("it runs")
+fn run(dir: &Path, arguments: &[&str]) -> Ran {
+    chronik(dir, arguments).run()
 }
 
 /// Standard output of a command that must succeed.
 pub fn out(dir: &Path, arguments: &[&str]) -> String {
-    let output = run(dir, arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    run(dir, arguments).text().ok().out
 }
 
-/// Exit code and standard error of a command that must fail.
-fn fails(dir: &Path, arguments: &[&str]) -> (Option<i32>, String) {
-    let output = run(dir, arguments);
-    assert!(!output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stdout));
-    (output.status.code(), String::from_utf8(output.stderr).expect("text"))
+fn fails(dir: &Path, arguments: &[&str]) -> Ran {
+    run(dir, arguments).text().fails()
 }
 
 pub fn directory() -> tempfile::TempDir {
@@ -105,7 +99,7 @@ fn the_example_commands_in_the_greeting_work() {
     let broker = Broker::start(dir.path());
     let commands = broker.commands();
     assert_eq!(commands.len(), 3, "{}", broker.greeting);
-    let beside = Path::new(CHRONIK).parent().expect("a directory");
+    let beside = Path::new(PROGRAM).parent().expect("a directory");
     let path = std::env::join_paths(
         [beside.to_owned()].into_iter().chain(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default())),
     );
@@ -115,9 +109,7 @@ fn the_example_commands_in_the_greeting_work() {
         if command.starts_with("chronik consume") {
             command.push_str(" --exit-at-end");
         }
-        let shell = Command::new("sh").args(["-c", &command]).env("PATH", &path).output().expect("a shell");
-        assert!(shell.status.success(), "{command}: {}", String::from_utf8_lossy(&shell.stderr));
-        printed = String::from_utf8(shell.stdout).expect("text");
+        printed = Command::new("sh").args(["-c", &command]).env("PATH", &path).run().text().ok().out;
     }
     assert_eq!(printed, "hello, world\n");
     assert_eq!(broker.stop(), Some(0));
@@ -155,17 +147,15 @@ fn records_survive_a_stop_and_can_be_dumped_without_the_broker() {
 fn topics_are_created_described_and_deleted() {
     with_any_broker(|dir, bootstrap| {
         let topic = |arguments: &[&str]| run(dir, &[&["topic"], arguments, &["--bootstrap", bootstrap]].concat());
-        assert!(topic(&["create", "orders", "-p", "2", "--config", "retention.ms=60000"]).status.success());
-        let again = topic(&["create", "orders"]);
-        assert_eq!(again.status.code(), Some(1));
-        assert!(String::from_utf8_lossy(&again.stderr).contains("--if-not-exists"));
-        assert!(topic(&["create", "orders", "--if-not-exists"]).status.success());
+        topic(&["create", "orders", "-p", "2", "--config", "retention.ms=60000"]).ok();
+        topic(&["create", "orders"]).exits(1).fails_with("--if-not-exists");
+        topic(&["create", "orders", "--if-not-exists"]).ok();
         let listed = topic(&["list"]);
-        assert!(String::from_utf8_lossy(&listed.stdout).contains("orders           2"), "{listed:?}");
+        assert!(listed.out.contains("orders           2"), "{listed:?}");
         let described = topic(&["describe", "orders"]);
-        assert!(String::from_utf8_lossy(&described.stdout).contains("retention.ms = 60000"), "{described:?}");
-        assert!(topic(&["delete", "orders"]).status.success());
-        assert_eq!(topic(&["describe", "orders"]).status.code(), Some(1));
+        assert!(described.out.contains("retention.ms = 60000"), "{described:?}");
+        topic(&["delete", "orders"]).ok();
+        topic(&["describe", "orders"]).exits(1);
     });
 }
 
@@ -197,12 +187,12 @@ fn topics_are_changed_while_the_broker_runs() {
         for line in ["cleanup.policy = compact,delete", "retention.ms = 60000", "segment.ms = 604800000"] {
             assert!(shown.contains(line), "{line} in {shown}");
         }
-        let (_, why) = fails(dir, &at(&["topic", "configure", "orders", "retention.ms=soon"]));
+        let why = fails(dir, &at(&["topic", "configure", "orders", "retention.ms=soon"])).err;
         assert!(why.contains("retention.ms"), "{why}");
 
         assert_eq!(json(&["topic", "add-partitions", "orders", "--total", "4"])["before"], 1);
         assert_eq!(json(&["topic", "describe", "orders"])["partitions"].as_array().map(Vec::len), Some(4));
-        let (_, why) = fails(dir, &at(&["topic", "add-partitions", "orders", "--total", "2"]));
+        let why = fails(dir, &at(&["topic", "add-partitions", "orders", "--total", "2"])).err;
         assert!(why.contains('4'), "it names the present number: {why}");
     });
 }
@@ -224,7 +214,7 @@ fn brokers_are_changed_while_they_run() {
     assert_eq!(described["log.retention.ms"]["source"], "changed for this broker");
     out(dir.path(), &at(&["broker", "configure", "--node", "1", "--reset", "log.retention.ms"]));
     assert_eq!(json(&["broker", "describe", "1"])["log.retention.ms"]["value"], "1000000");
-    let (_, why) = fails(dir.path(), &at(&["broker", "describe", "7"]));
+    let why = fails(dir.path(), &at(&["broker", "describe", "7"])).err;
     assert!(why.contains("broker 7"), "{why}");
     assert_eq!(broker.stop(), Some(0));
 }
@@ -264,14 +254,14 @@ fn records_are_deleted_and_the_offsets_of_groups_are_reset() {
         assert_eq!(delete(&["--before-offset", "4"]), 4);
         assert_eq!(read(), "4\n5\n6\n7\n8\n9\n");
         assert_eq!(delete(&["--all"]), 10);
-        let (code, why) = fails(dir, &at(&["group", "reset-offsets", "other", "--to-start"]));
+        let Ran { code, err: why, .. } = fails(dir, &at(&["group", "reset-offsets", "other", "--to-start"]));
         assert!(code == Some(1) && why.contains("--topic"), "{why}");
         assert_eq!(
             run_json(&["group", "reset-offsets", "other", "--to-start", "-t", "orders"])["partitions"][0]["committed"],
             10
         );
         assert_eq!(out(dir, &at(&["group", "delete", "g", "other"])), "group g deleted\ngroup other deleted\n");
-        let (code, why) = fails(dir, &at(&["group", "delete", "g"]));
+        let Ran { code, err: why, .. } = fails(dir, &at(&["group", "delete", "g"]));
         assert!(code == Some(1) && why.contains("deleting group g") && why.contains("chronik group list"), "{why}");
     });
 }
@@ -280,8 +270,7 @@ fn records_are_deleted_and_the_offsets_of_groups_are_reset() {
 fn all_problems_of_an_invalid_configuration_are_reported() {
     let dir = directory();
     std::fs::write(dir.path().join("c.toml"), "[node]\nid = 'one'\n[kafak]\nlisten = 'x'\n").expect("written");
-    let (code, message) = fails(dir.path(), &["--config", "c.toml", "--set", "limits.connections=0"]);
-    assert_eq!(code, Some(2));
+    let message = fails(dir.path(), &["--config", "c.toml", "--set", "limits.connections=0"]).exits(2).err;
     for part in
         ["3 problems", "node.id must be a whole number", "c.toml:2", "Did you mean kafka?", "limits.connections"]
     {
@@ -295,11 +284,10 @@ fn a_used_port_and_a_used_directory_are_reported_with_a_hint() {
     let dir = directory();
     let broker = Broker::start(dir.path());
     let listen = format!("kafka.listen={}", broker.message("kafka"));
-    let (code, message) = fails(dir.path(), &["--set", &listen, "--set", "admin.enabled=false"]);
-    assert_eq!(code, Some(1));
+    let message = fails(dir.path(), &["--set", &listen, "--set", "admin.enabled=false"]).exits(1).err;
     assert!(message.contains("Another program listens there"), "{message}");
-    let (code, message) = fails(dir.path(), &["--set", "kafka.listen=127.0.0.1:0", "--set", "admin.enabled=false"]);
-    assert_eq!(code, Some(1));
+    let message =
+        fails(dir.path(), &["--set", "kafka.listen=127.0.0.1:0", "--set", "admin.enabled=false"]).exits(1).err;
     assert!(message.contains("chronik-data"), "{message}");
     assert_eq!(broker.stop(), Some(0));
 }
@@ -308,8 +296,7 @@ fn a_used_port_and_a_used_directory_are_reported_with_a_hint() {
 fn a_missing_broker_and_a_closed_output_do_not_panic() {
     let dir = directory();
     let unused = format!("127.0.0.1:{}", chronik_kit::ports::free_port().expect("a port"));
-    let (code, message) = fails(dir.path(), &["topic", "list", "--bootstrap", &unused]);
-    assert_eq!(code, Some(1));
+    let message = fails(dir.path(), &["topic", "list", "--bootstrap", &unused]).exits(1).err;
     assert!(message.contains("Start a broker with `chronik`"), "{message}");
     let mut printing = chronik(dir.path(), &["config", "print", "--verbose"])
         .stdout(Stdio::piped())
@@ -347,8 +334,7 @@ fn a_group_reads_each_record_once_and_its_lag_is_shown() {
         assert_eq!(values, (0..100).map(|value| value.to_string()).collect::<Vec<_>>());
         assert_eq!(lag(), 0);
         assert!(out(dir, &[&["group", "list"], &there[..]].concat()).contains("billing  Empty  consumer  classic"));
-        let (code, message) = fails(dir, &[&["group", "describe", "nobody"], &there[..]].concat());
-        assert!(code == Some(1) && message.contains("GROUP_ID_NOT_FOUND"), "{message}");
+        fails(dir, &[&["group", "describe", "nobody"], &there[..]].concat()).exits(1).fails_with("GROUP_ID_NOT_FOUND");
     });
 }
 
@@ -370,9 +356,9 @@ fn rules_restrict_what_clients_may_do_until_they_are_removed() {
 
     let added = acl(&["add", "--principal", "alice", "--consumer", "--topic", "ord", "--prefixed"]);
     assert!(added.contains("topic     ord   prefixed  User:alice  allow       describe"), "{added}");
-    let (code, message) = fails(dir.path(), &describe);
+    let Ran { code, err: message, .. } = fails(dir.path(), &describe);
     assert!(code == Some(1) && message.contains("TOPIC_AUTHORIZATION_FAILED"), "{message}");
-    let message = String::from_utf8(run(dir.path(), &[&["topic", "list"], &there[..]].concat()).stderr).expect("text");
+    let message = run(dir.path(), &[&["topic", "list"], &there[..]].concat()).text().err;
     assert!(message.contains("There are no topics that this user may see."), "{message}");
     let listed: serde_json::Value = serde_json::from_str(&acl(&["list", "--topic", "orders", "--json"])).expect("JSON");
     let operations: Vec<_> = listed.as_array().expect("a list").iter().map(|acl| acl["operation"].as_str()).collect();
@@ -388,8 +374,9 @@ fn rules_restrict_what_clients_may_do_until_they_are_removed() {
 fn authorization_needs_a_super_user() {
     let dir = directory();
     let settings = ["--set", "authorization.enabled=true", "--set", "kafka.listen=127.0.0.1:0"];
-    let (code, message) = fails(dir.path(), &[&settings[..], &["--set", "admin.enabled=false"]].concat());
-    assert!(code == Some(1) && message.contains("authorization.super_users"), "{message}");
+    fails(dir.path(), &[&settings[..], &["--set", "admin.enabled=false"]].concat())
+        .exits(1)
+        .fails_with("authorization.super_users");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Tests of `chronik config check`: it reports what a start with the configuration would, and changes nothing.
 
+use crate::executable::{Run, program};
 use chronik_kit::authority::{Authority, Files};
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, KeyPair, SanType};
@@ -31,7 +32,7 @@ impl Home {
 
     /// A command with free ports and the certificate, and then these settings.
     fn command(&self, words: &[&str], settings: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.args(words).current_dir(self.directory.path()).env_remove("CHRONIK_CONFIG");
         let tls = [("cert", &self.broker.cert), ("key", &self.broker.key)];
         let tls = tls.map(|(key, file)| format!("kafka.tls.{key}={}", file.display()));
@@ -56,9 +57,8 @@ impl Home {
 
     /// The exit code, and everything that was printed.
     fn check(&self, settings: &[&str]) -> (Option<i32>, String) {
-        let done = self.command(&["config", "check"], settings).output().expect("it runs");
-        let text = [done.stdout, done.stderr].map(|text| String::from_utf8(text).expect("text")).concat();
-        (done.status.code(), text)
+        let ran = self.command(&["config", "check"], settings).run().text();
+        (ran.code, ran.all())
     }
 
     fn refuses(&self, settings: &[&str], parts: &[&str]) {
@@ -89,7 +89,7 @@ struct Broker(Child);
 
 impl Broker {
     fn start(home: &Home) -> (Self, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.args(["serve", "--set", "node.data_dir=data", "--set", "kafka.listen=127.0.0.1:0"]);
         command.args(["--set", "admin.enabled=false"]).current_dir(home.directory.path());
         let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
@@ -132,11 +132,8 @@ fn the_checked_sources_are_named() {
     let home = Home::new();
     fs::write(home.path("a.toml"), "node.id = 3").expect("written");
     let mut command = home.command(&["config", "check", "--config", "a.toml"], &[]);
-    let done = command.env("CHRONIK_NODE__RACK", "a").output().expect("it runs");
-    assert!(
-        done.stdout.starts_with(b"Checked: the file a.toml, CHRONIK_NODE__RACK, the values of --set.\n"),
-        "{done:?}"
-    );
+    let done = command.env("CHRONIK_NODE__RACK", "a").run();
+    assert!(done.out.starts_with("Checked: the file a.toml, CHRONIK_NODE__RACK, the values of --set.\n"), "{done:?}");
 }
 
 #[test]
@@ -158,8 +155,8 @@ fn it_tells_which_listeners_accept_a_client_certificate_and_as_which_user() {
     ];
     let check = |options: &[&str]| {
         let words = [&["config", "check", "--client-certificate"][..], options].concat();
-        let done = home.command(&words, &settings).output().expect("it runs");
-        (done.status.success(), String::from_utf8(done.stdout).expect("text"))
+        let ran = home.command(&words, &settings).run().text();
+        (ran.is_ok(), ran.out)
     };
     let (is_accepted, text) = check(&["alice.pem"]);
     assert!(is_accepted && text.contains("Listener kafka accepts alice.pem as User:ALICE\n"), "{text}");
@@ -262,8 +259,7 @@ fn print_shows_secrets_only_on_request() {
         (&["config", "print", "--secrets"], true),
         (&["config", "print", "--json", "--secrets"], true),
     ] {
-        let text = home.command(words, &settings).output().expect("it runs").stdout;
-        let text = String::from_utf8(text).expect("text");
+        let text = home.command(words, &settings).run().text().out;
         assert!(text.contains("storage.plugin.options") && text.contains("xyzzy") == is_shown, "{words:?}: {text}");
     }
 }
@@ -272,9 +268,7 @@ fn print_shows_secrets_only_on_request() {
 fn the_data_directory_is_read_and_not_changed() {
     let home = Home::new();
     let (broker, address) = Broker::start(&home);
-    let topic = ["topic", "create", "t", "--bootstrap", &address];
-    let created = Command::new(env!("CARGO_BIN_EXE_chronik")).args(topic).output().expect("it runs");
-    assert!(created.status.success(), "{created:?}");
+    program().args(["topic", "create", "t", "--bootstrap", &address]).run().ok();
     home.is_right();
     drop(broker);
 
@@ -317,12 +311,11 @@ fn it_tells_which_user_a_kerberos_principal_becomes_also_without_the_keytab() {
     ];
     let printed = |options: &[&str]| {
         let words = [&["config", "check", "--principal"][..], options].concat();
-        String::from_utf8(home.command(&words, &settings).output().expect("it runs").stdout).expect("text")
+        home.command(&words, &settings).run().text().out
     };
     assert!(printed(&["Alice@CORP.COM"]).contains("Listener kafka accepts Alice@CORP.COM as User:alice\n"));
     let json: serde_json::Value = serde_json::from_str(&printed(&["bob@OTHER.COM", "--json"])).expect("JSON");
     assert_eq!(json["principal"]["listeners"][0]["reason"], "it matches none of principal_to_local_rules");
 
-    let done = home.command(&["config", "check", "--principal", "alice@CORP.COM"], &[]).output().expect("it runs");
-    assert!(done.status.code() == Some(1) && String::from_utf8_lossy(&done.stderr).contains("GSSAPI"), "{done:?}");
+    home.command(&["config", "check", "--principal", "alice@CORP.COM"], &[]).run().exits(1).fails_with("GSSAPI");
 }

@@ -2,9 +2,10 @@
 
 use crate::any_broker;
 use crate::broker::*;
+use crate::executable::{Ran, Run, program};
 use crate::group_test::{at_once, on_disk};
 use crate::producer::{Producer, Protocol, all_ended};
-use crate::records_by_command::{Done, chronik};
+use crate::records_by_command::chronik;
 use chronik_kit::broker::Process;
 use chronik_proto_kafka::api::fetch::{FetchRequest, PartitionData};
 use chronik_proto_kafka::{ErrorCode, Request, decode_response, encode_response, in_memory};
@@ -19,9 +20,7 @@ use std::ptr::null_mut;
 /// Runs a command that must succeed, and returns its output.
 fn ok(broker: &Running, line: &str, input: &str) -> String {
     let words: Vec<&str> = line.split(' ').chain(["--timeout", "60"]).collect();
-    let Done(code, printed, said) = chronik(broker, &words, input.as_bytes());
-    assert_eq!(code, Some(0), "{line}: {said}");
-    printed
+    chronik(broker, &words, input.as_bytes()).ok().out
 }
 
 /// A `chronik consume` that runs in the background.
@@ -33,7 +32,7 @@ struct Consumer {
 
 impl Consumer {
     fn command(broker: &Running, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.arg("consume").args(line.split(' ')).args(["--timeout", "60", "-b", &broker.address.to_string()]);
         command
     }
@@ -138,8 +137,8 @@ async fn a_closed_standard_error_does_not_end_the_reading() {
     ok(&broker, "topic delete-records t --before-offset 1", "");
     let (_, closed) = io::pipe().expect("a pipe");
     // The notice that offset 0 is gone comes before the record.
-    let done = Consumer::command(&broker, "t -o 0 -e").stderr(closed).output().expect("it runs");
-    assert_eq!((done.status.code(), &done.stdout[..]), (Some(0), &b"b\n"[..]));
+    let done = Consumer::command(&broker, "t -o 0 -e").stderr(closed).run().ok();
+    assert_eq!(done.out, "b\n");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -204,10 +203,10 @@ const ALL_MARKED: &str = "plain, aborted (aborted), aborted too (aborted), commi
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copy_commits_no_record_of_an_aborted_or_open_transaction() {
     let (broker, mut producer) = with_transactions().await;
-    let Done(code, lines, said) = chronik(&broker, &["consume", "t", "-o", "0", "-e", "--json"], b"");
+    let Ran { code, out: lines, err: said, .. } = chronik(&broker, &["consume", "t", "-o", "0", "-e", "--json"], b"");
     assert_eq!((code, &*marked(&lines)), (Some(0), "plain, committed"));
     assert!(said.contains("has ended before an open transaction at offset 6 of t partition 0. Later"), "{said}");
-    let Done(_, printed, said) = chronik(&broker, &["consume", "t", "--until-offset", "6"], b"");
+    let Ran { out: printed, err: said, .. } = chronik(&broker, &["consume", "t", "--until-offset", "6"], b"");
     assert_eq!((&*printed, &*said), ("plain\ncommitted\n", ""), "nothing that it asks for is missing");
     assert_eq!(ok(&broker, "consume t -o -1 -e", ""), "committed\n");
 
@@ -219,8 +218,7 @@ async fn a_copy_commits_no_record_of_an_aborted_or_open_transaction() {
     for (from, why) in
         [(0, "line 2 of standard input was not written: its transaction is aborted"), (6, "is undecided")]
     {
-        let Done(code, _, said) = chronik(&broker, &["produce", "copy", "--input", "json"], all(from).as_bytes());
-        assert!(code == Some(1) && said.contains(why), "{said}");
+        chronik(&broker, &["produce", "copy", "--input", "json"], all(from).as_bytes()).exits(1).fails_with(why);
     }
     assert_eq!(ok(&broker, "consume copy -o 0 -e", ""), "plain\n");
     assert_eq!(producer.end(false).await, ErrorCode::NONE);
@@ -235,7 +233,8 @@ async fn the_dead_letter_of_an_uncommitted_record_is_not_replayed() {
         let headers =
             origin.map(|(name, text): (_, String)| json!({ "key": format!("__dlq.errors.{name}"), "value": text }));
         let letter = json!({ "value": offset.to_string(), "headers": headers }).to_string();
-        let Done(code, _, said) = chronik(&broker, &["produce", "t", "-p", "1", "--input", "json"], letter.as_bytes());
+        let Ran { code, err: said, .. } =
+            chronik(&broker, &["produce", "t", "-p", "1", "--input", "json"], letter.as_bytes());
         assert!(code == Some(i32::from(!refusal.is_empty())) && said.contains(refusal), "{offset}: {said}");
     }
     assert_eq!(ok(&broker, "consume t -p 1 -o 0 -e", ""), "0\n4\n7\n99\n");
@@ -259,7 +258,7 @@ async fn a_worker_marks_the_uncommitted_records_that_its_group_delivers() {
     let (broker, mut producer) = with_transactions().await;
     ok(&broker, "group configure workers share.auto.offset.reset=earliest", "");
     let words = ["consume", "t", "--share-group", "workers", "-n", "6", "--json", "--timeout", "60"];
-    let Done(code, lines, said) = chronik(&broker, &words, b"");
+    let Ran { code, out: lines, err: said, .. } = chronik(&broker, &words, b"");
     assert_eq!((code, &*marked(&lines)), (Some(0), ALL_MARKED), "{said}");
     assert_eq!(said.matches("share.isolation.level=read_committed").count(), 1, "{said}");
     assert_eq!(producer.end(false).await, ErrorCode::NONE);
@@ -298,8 +297,7 @@ async fn a_filter_selects_records_within_the_bounds() {
         ("( --regex", "is not valid"),
     ] {
         let words: Vec<&str> = ["consume", "t"].into_iter().chain(options.split(' ')).collect();
-        let Done(code, _, said) = chronik(&broker, &words, b"");
-        assert!(code == Some(2) && said.contains(why), "{options}: {code:?}: {said}");
+        chronik(&broker, &words, b"").exits(2).fails_with(why);
     }
 
     let follower = Consumer::start(&broker, "t -o 0 --where value=new");
@@ -313,7 +311,7 @@ async fn a_filter_selects_records_within_the_bounds() {
         (File::from_raw_fd(screen), File::from_raw_fd(terminal))
     };
     let mut command = Consumer::command(&broker, "t -o 0 -e --where value=new");
-    assert_eq!(command.stderr(terminal).output().expect("it runs").stdout, b"new\n");
+    assert_eq!(command.stderr(terminal).run().out, "new\n");
     let mut shown = String::new();
     io::BufReader::new(screen).read_line(&mut shown).expect("a line");
     assert!(shown.contains("%)") && shown.ends_with("chronik: 1 found in 14 records\r\n"), "{shown:?}");
@@ -331,7 +329,8 @@ async fn a_path_that_no_record_has_gets_a_hint_and_no_failure() {
     ok(&broker, "produce t", "{\"name\": \"Zo\\u00eb\"}\n");
     let hint = "chronik: hint: no searched record has value.nmae. The nearest is value.name";
     for (condition, expected) in [("value.nmae=Zoë", format!("{hint}\n")), ("value.name=Ann", String::new())] {
-        let Done(code, printed, said) = chronik(&broker, &["consume", "t", "-e", "--where", condition], b"");
+        let Ran { code, out: printed, err: said, .. } =
+            chronik(&broker, &["consume", "t", "-e", "--where", condition], b"");
         assert_eq!((code, printed, said), (Some(0), String::new(), expected));
     }
     assert_eq!(ok(&broker, "consume t -e -f %o --grep Zoë --where value.name=\"Zoë\"", ""), "0");
@@ -364,7 +363,8 @@ async fn the_types_of_java_are_written_printed_and_searched() {
         ("produce t --value-type integer", "1\n2147483648\n", 1, "line 2 of standard input was not written"),
         ("produce t --key-type long", "", 2, "--key-type needs keys"),
     ] {
-        let Done(ended, _, said) = chronik(&broker, &line.split(' ').collect::<Vec<_>>(), input.as_bytes());
+        let Ran { code: ended, err: said, .. } =
+            chronik(&broker, &line.split(' ').collect::<Vec<_>>(), input.as_bytes());
         assert!(ended == Some(code) && said.contains(part), "{line}: {ended:?}: {said}");
     }
     broker.stop().await;
@@ -499,7 +499,7 @@ async fn several_topics_are_read_up_to_an_offset_or_a_time() {
     assert_eq!(read("a b --group g --until-offset 100"), "a3 a4 a5 b3 b4 b5 blate");
     for wrong in ["a -o 3 --until-offset 1", "a -t 1h --until-time 2h", "a --share-group w -e", "a b -p 2"] {
         let words: Vec<&str> = ["consume"].into_iter().chain(wrong.split(' ')).collect();
-        assert_eq!(chronik(&broker, &words, b"").0, Some(2), "{wrong}");
+        assert_eq!(chronik(&broker, &words, b"").code, Some(2), "{wrong}");
     }
     broker.stop().await;
 }
@@ -536,9 +536,7 @@ async fn a_worker_accepts_only_what_it_has_printed_and_leaves_on_a_signal() {
     let (reader, writer) = io::pipe().expect("a pipe");
     drop(reader);
     let mut unheard = Consumer::command(&broker, "jobs --share-group workers");
-    let unheard = unheard.stdout(writer).stderr(std::process::Stdio::piped()).output().expect("it runs");
-    assert_eq!(unheard.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&unheard.stderr).contains("has used one delivery"));
+    unheard.stdout(writer).run().exits(1).fails_with("has used one delivery");
 
     let worker = Consumer::start(&broker, "jobs more --share-group workers");
     worker.prints("d").await;

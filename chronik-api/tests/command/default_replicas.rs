@@ -1,5 +1,6 @@
 //! A cluster whose files have no `[topics]`.
 
+use crate::executable::Run;
 use crate::isolation::nodes::Nodes;
 use crate::sent_back::{ACCEPTED, BROKER, TOPIC, describe, replace, set};
 use chronik_kit::broker::is_ready;
@@ -62,8 +63,7 @@ async fn topics_have_three_replicas_and_need_two_of_them() {
     nodes.settled("t").await;
     nodes.stop(3);
     nodes.run("produce t", "second\n");
-    let health = nodes.command("cluster health --can-stop 2").output().expect("it runs");
-    let said = String::from_utf8_lossy(&[health.stdout, health.stderr].concat()).into_owned();
+    let said = nodes.command("cluster health --can-stop 2").run().all();
     assert!(said.contains("t-0") && said.contains("fewer in-sync replicas than min.insync.replicas"), "{said}");
     nodes.stop(2);
     nodes.wait("the leader refuses acks=all", || {

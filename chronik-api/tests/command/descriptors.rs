@@ -1,6 +1,7 @@
 //! Tests writing to more partitions than the process may have open files: they share the descriptors, and no write
 //! fails.
 
+use crate::executable::PROGRAM;
 use crate::executable::*;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::time::Timestamp;
@@ -66,7 +67,7 @@ fn the_start_warns_only_of_a_limit_that_the_settings_exceed() {
             "ulimit -n {DESCRIPTORS} && exec \"$0\" serve --set kafka.listen=127.0.0.1:0 --set admin.enabled=false {settings}"
         );
         let mut command = std::process::Command::new("sh");
-        command.args(["-c", &script, env!("CARGO_BIN_EXE_chronik")]).current_dir(home.path());
+        command.args(["-c", &script, PROGRAM]).current_dir(home.path());
         let _process = chronik_kit::broker::Process::spawn_with_log(&mut command, &log).expect("it starts");
         let said = || Some(chronik_kit::broker::read_log(&log, 1 << 20)).filter(|text| text.contains(" is ready"));
         chronik_kit::wait::Wait::at_most(TIMEOUT).until("it is ready", said).contains("may open 1024 files")

@@ -1,6 +1,7 @@
 //! Clusters of `chronik dev`, with the command line as their client.
 
 use crate::command_line::{chronik, directory, only_log_with, out};
+use crate::executable::Run;
 use chronik_kit::http::Request;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Write};
@@ -85,13 +86,11 @@ fn the_registry_of_a_secure_trial_cluster_has_its_users_and_rights() {
         ("app-a-value", "--ca other/ca.pem", 1, "Name the authority of its certificate with --registry-ca FILE."),
     ] {
         let mut register = chronik(dir.path(), &["schema", "register", subject, "a.avsc", "--registry", &url]);
-        let output = register.args(options.split(' ')).output().expect("it runs");
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(output.status.code() == Some(code) && said.contains(part), "{subject} {options}: {said}");
+        register.args(options.split(' ')).run().ends(code, part);
     }
     let mut without_login = chronik(dir.path(), &["schema", "list", "--ca", "trial/certs/ca.pem", "--bootstrap"]);
-    let why = without_login.arg(trial.after("bootstrap ")).output().expect("it runs").stderr;
-    assert!(String::from_utf8_lossy(&why).contains("may expect a login"), "{}", String::from_utf8_lossy(&why));
+    let why = without_login.arg(trial.after("bootstrap ")).run().err;
+    assert!(why.contains("may expect a login"), "{why}");
     let listed = out(dir.path(), &["schema", "list", "--command-config", "trial/app.properties"]);
     assert!(listed.contains("app-a-value"), "{listed}");
 }

@@ -1,18 +1,16 @@
 //! Three processes whose disks are put back to snapshots, cloned or lost.
 
-use crate::executable::TIMEOUT;
+use crate::executable::{Ran, Run, TIMEOUT, program};
 use chronik_kit::broker::{Process, is_ready, read_log};
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
-use std::io::Write;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_chronik");
 /// The index of a process that is not one of the three nodes.
 const SPARE: usize = 4;
 
@@ -69,7 +67,7 @@ impl Cluster {
     }
 
     pub fn launch(&mut self, host: usize, flags: &[&str]) {
-        let mut command = Command::new(PROGRAM);
+        let mut command = program();
         command.args(["serve", "--config"]).arg(self.path("config", host)).args(flags);
         self.hosts[host - 1].1 =
             Some(Process::spawn_with_log(&mut command, &self.path("log", host)).expect("it starts"));
@@ -122,7 +120,7 @@ impl Cluster {
         self.wait("the cluster is whole", |cluster| {
             let status: Value = serde_json::from_str(&cluster.get(1, "/cluster")).unwrap_or_default();
             let members = status["raft"].as_array().cloned().unwrap_or_default();
-            let (_, text) = run(&["cluster", "status", "--admin", &cluster.address(1, 1)], "");
+            let text = run(&["cluster", "status", "--admin", &cluster.address(1, 1)], "").all();
             (1..=3).all(|node| cluster.is_ready(node))
                 && members.len() == 3
                 && members.iter().all(|member| member["role"] != "learner" && member["former_disk"] == false)
@@ -131,9 +129,7 @@ impl Cluster {
     }
 
     pub fn client(&self, words: &[&str], input: &str) -> String {
-        let (is_done, text) = run(&[words, &["--bootstrap", &self.address(1, 0)]].concat(), input);
-        assert!(is_done, "{words:?}: {text}");
-        text
+        run(&[words, &["--bootstrap", &self.address(1, 0)]].concat(), input).ok().all()
     }
 
     pub fn write(&self, numbers: std::ops::Range<usize>) {
@@ -147,20 +143,14 @@ impl Cluster {
         numbers
     }
 
-    fn recover(&self, host: usize, flags: &[&str]) -> (bool, String) {
+    fn recover(&self, host: usize, flags: &[&str]) -> Ran {
         let config = self.path("config", host).display().to_string();
         run(&[&["cluster", "recover", "--config", &config], flags].concat(), "")
     }
 }
 
-/// Whether the command succeeds, and all that it prints.
-fn run(words: &[&str], input: &str) -> (bool, String) {
-    let mut command = Command::new(PROGRAM);
-    command.args(words).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("it starts");
-    child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");
-    let output = child.wait_with_output().expect("it ends");
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+fn run(words: &[&str], input: &str) -> Ran {
+    program().args(words).pipe(input)
 }
 
 fn numbers(count: usize) -> Vec<usize> {
@@ -253,7 +243,7 @@ fn a_survivor_continues_alone_and_grows_again() {
     }
     cluster.write(0..100);
     cluster.wait_until_whole();
-    assert!(cluster.recover(1, &[]).1.contains("stop the node first"));
+    assert!(cluster.recover(1, &[]).all().contains("stop the node first"));
     (1..=3).for_each(|node| cluster.process(node).signal(Signal::STOP));
     (1..=3).for_each(|node| cluster.process(node).kill());
     fs::rename(cluster.path("data", 2), cluster.path("snapshot", 2)).expect("it exists");
@@ -262,9 +252,9 @@ fn a_survivor_continues_alone_and_grows_again() {
     cluster.wait("the loss is reported", |cluster| cluster.get(1, "/readyz").contains("Waiting does not help"));
     assert!(cluster.get(1, "/readyz").contains("no majority: 1 of 3 voters reachable"));
     (1..=2).for_each(|node| cluster.stop(node));
-    assert!(cluster.recover(2, &[]).1.contains("it has no metadata of a cluster"));
+    assert!(cluster.recover(2, &[]).all().contains("it has no metadata of a cluster"));
 
-    let (_, text) = cluster.recover(1, &["--json"]);
+    let text = cluster.recover(1, &["--json"]).all();
     let (json, inventory) = text.split_once("Inventory: ").expect("standard error has it");
     assert_eq!(inventory.matches("  continues     an empty log on node 1\n").count(), 2, "{inventory}");
     let plan: Value = serde_json::from_str(json).expect("JSON");
@@ -275,12 +265,11 @@ fn a_survivor_continues_alone_and_grows_again() {
     cluster.put_back(2);
     cluster.launch(2, &[]);
     cluster.wait("node 2 runs", |cluster| cluster.get(2, "/readyz").contains("no majority"));
-    let (is_done, text) = cluster.recover(1, &confirm);
-    assert!(!is_done && text.contains("Nodes of this cluster still run: 2."), "{text}");
+    let text = cluster.recover(1, &confirm).fails().all();
+    assert!(text.contains("Nodes of this cluster still run: 2."), "{text}");
     cluster.stop(2);
-    let (is_done, text) = cluster.recover(1, &confirm);
-    assert!(is_done && text.contains("All records of 2 partitions without a log on this node"), "{text}");
-    assert!(cluster.recover(1, &confirm).1.contains("it was recovered already"));
+    cluster.recover(1, &confirm).ends(0, "All records of 2 partitions without a log on this node");
+    assert!(cluster.recover(1, &confirm).all().contains("it was recovered already"));
 
     (1..=2).for_each(|node| cluster.launch(node, &[]));
     cluster.wait("the survivor serves", |cluster| cluster.is_ready(1));

@@ -1,9 +1,9 @@
 //! Each command that has a node as its subject works for each node, and with each node as its bootstrap.
 
-use crate::isolation::nodes::{Nodes, PROGRAM};
+use crate::executable::{Ran, Run, program};
+use crate::isolation::nodes::Nodes;
 use std::collections::BTreeSet;
 use std::fs;
-use std::process::Command;
 
 /// A command, whether it succeeds, and a part of its output. The rows run in this order.
 ///
@@ -33,10 +33,8 @@ const ROWS: &[(&str, bool, &str)] = &[
     ("cluster add-voter {node}", true, "Voters: 1, 2, 3\n"),
 ];
 
-/// Whether the command succeeds, and all that it prints.
-fn run(words: &str) -> (bool, String) {
-    let output = Command::new(PROGRAM).args(words.split_whitespace()).output().expect("it runs");
-    (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+fn run(words: &str) -> Ran {
+    program().args(words.split_whitespace()).run()
 }
 
 #[test]
@@ -63,7 +61,8 @@ fn each_command_works_for_each_subject_at_each_bootstrap() {
         };
         for (words, succeeds, expected) in ROWS {
             let words = format!("{} --timeout 60 --bootstrap {}", filled(words), nodes.address(bootstrap, 0));
-            let (has_succeeded, said) = run(&words);
+            let ran = run(&words);
+            let (has_succeeded, said) = (ran.is_ok(), ran.all());
             assert!(has_succeeded == *succeeds && said.contains(&filled(expected)), "{words}\n{said}");
         }
     }
@@ -77,7 +76,7 @@ fn each_command_works_for_each_subject_at_each_bootstrap() {
 
 /// Adds the commands below this one that connect to a cluster, and take the id of a node.
 fn find_commands(words: &str, found: &mut BTreeSet<String>) {
-    let (_, help) = run(&format!("{words} -h"));
+    let help = run(&format!("{words} -h")).all();
     let takes_node = ["<NODE>", "[NODE]", "--node <", "--can-stop <"].iter().any(|it| help.contains(it));
     if takes_node && help.contains("--bootstrap <") {
         found.insert(words.trim().to_owned());

@@ -2,20 +2,20 @@
 
 use crate::any_broker;
 use crate::broker::{Running, until};
-use crate::mistakes::{Said, run};
+use crate::executable::{Ran, program, run};
 use crate::records_by_command::chronik;
 use chronik_kit::broker::Process;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
-fn command(broker: &Running, line: &str) -> Said {
+fn command(broker: &Running, line: &str) -> Ran {
     run(Path::new("."), &[], &format!("{line} --timeout 1m --bootstrap-server PLAINTEXT://{}", broker.address))
 }
 
 #[track_caller]
 fn json(broker: &Running, line: &str) -> Value {
-    serde_json::from_str(&command(broker, &format!("{line} --json")).ok().out).expect("JSON")
+    command(broker, &format!("{line} --json")).ok().json()
 }
 
 /// The topics in which a group has offsets, once for each partition.
@@ -86,7 +86,7 @@ async fn the_offsets_of_one_topic_are_deleted_while_the_group_reads_another() {
     command(&broker, "topic create old -p 2").ok();
     command(&broker, "topic create new").ok();
     command(&broker, "group reset-offsets g -t old -t new --to-time 2020-01-01").ok();
-    let mut consume = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    let mut consume = program();
     consume.args(["consume", "new", "-g", "g", "-b", &broker.address.to_string()]).stdout(Stdio::null());
     let consumer = Process::spawn(&mut consume).expect("it starts");
     until("it reads", async || json(&broker, "group describe g")["partitions"][0]["member"].is_string()).await;
@@ -106,7 +106,7 @@ async fn the_offsets_of_one_topic_are_deleted_while_the_group_reads_another() {
 async fn a_share_group_is_configured_and_its_offsets_are_set_and_deleted() {
     let broker = any_broker::start().await;
     for topic in ["a", "b"] {
-        assert_eq!(chronik(&broker, &["produce", topic], b"0\n1\n2\n").0, Some(0));
+        chronik(&broker, &["produce", topic], b"0\n1\n2\n").ok();
     }
     let set = json(&broker, "group configure w share.record.lock.duration.ms=45s");
     assert_eq!(set, json!({ "share.record.lock.duration.ms": "45000" }));
@@ -124,7 +124,7 @@ async fn a_share_group_is_configured_and_its_offsets_are_set_and_deleted() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_offset_may_be_a_word() {
     let broker = any_broker::start().await;
-    assert_eq!(chronik(&broker, &["produce", "t"], b"0\n1\n2\n").0, Some(0));
+    chronik(&broker, &["produce", "t"], b"0\n1\n2\n").ok();
     let read = |offset| command(&broker, &format!("consume t -e -o {offset}")).ok().out;
     assert_eq!(["beginning", "end", "1", "-1"].map(read), ["0\n1\n2\n", "", "1\n2\n", "2\n"]);
     broker.stop().await;
@@ -180,9 +180,9 @@ async fn offsets_are_saved_and_set_from_a_file_or_another_group() {
     let from_input = |text: &str| chronik(&broker, &["group", "reset-offsets", "g", "--to-file", "-"], text.as_bytes());
     command(&broker, "topic create a b -p 2").ok();
     for (topic, partition) in [("a", "0"), ("a", "1"), ("b", "0")] {
-        assert_eq!(chronik(&broker, &["produce", topic, "--partition", partition], b"0\n1\n2\n").0, Some(0));
+        chronik(&broker, &["produce", topic, "--partition", partition], b"0\n1\n2\n").ok();
     }
-    assert_eq!(from_input("a 0 1\na 1 2\nb 0 3\nb 1 0\n").0, Some(0));
+    assert_eq!(from_input("a 0 1\na 1 2\nb 0 3\nb 1 0\n").code, Some(0));
     let saved = "a,0,1\na,1,2\nb,0,3\nb,1,0\n";
     command(&broker, &format!("group export-offsets g --file {file}")).ok();
     assert_eq!(std::fs::read_to_string(&file).expect("written"), saved);
@@ -202,17 +202,17 @@ async fn offsets_are_saved_and_set_from_a_file_or_another_group() {
     for printed in ["group describe g", "group describe g --json", "group export-offsets g --json"] {
         let text = command(&broker, printed).ok().out;
         command(&broker, "group reset-offsets g --to-start").ok();
-        assert_eq!((from_input(&text).0, &*offsets("g")), (Some(0), saved), "{text}");
+        assert_eq!((from_input(&text).code, &*offsets("g")), (Some(0), saved), "{text}");
     }
 
     for (text, said) in
         [("a,0,0\nc,0,0", "topic c, which"), ("a,0,0\nb,2,0", "no partition 2"), ("a,0,0\nb,0,x", "line 2")]
     {
         let refused = from_input(text);
-        assert!(refused.0 != Some(0) && refused.2.contains(said), "{text}: {}", refused.2);
+        assert!(refused.code != Some(0) && refused.err.contains(said), "{text}: {}", refused.err);
     }
     assert_eq!(offsets("g"), saved, "a refused file changes nothing");
-    let warnings = from_input("a,0,9").2;
+    let warnings = from_input("a,0,9").err;
     assert!(
         warnings.contains("offset 9 is after the end") && warnings.contains("no offset for 1 partition"),
         "{warnings}"

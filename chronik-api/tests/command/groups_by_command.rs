@@ -1,13 +1,13 @@
 //! Tests of `chronik group` with share groups and streams groups, and of what the admin endpoint shows of them.
 
 use crate::broker::*;
+use crate::executable::{Ran, Run, program};
 use crate::group_test::on_disk;
-use crate::records_by_command::{Done, chronik};
+use crate::records_by_command::chronik;
 use chronik_api::config::Millis;
 use chronik_proto_kafka::api::streams_group_heartbeat::{StreamsGroupHeartbeatRequest, Subtopology, Topology};
 use serde_json::{Value, json};
 use std::path::Path;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 async fn start_in(dir: &Path) -> Running {
@@ -21,14 +21,13 @@ async fn start_in(dir: &Path) -> Running {
 }
 
 /// Runs `chronik group` with these words.
-fn group(broker: &Running, words: &str) -> Done {
+fn group(broker: &Running, words: &str) -> Ran {
     chronik(broker, &["group"].into_iter().chain(words.split(' ')).collect::<Vec<_>>(), b"")
 }
 
 /// The output of a command that succeeds, with single spaces between its words.
 fn printed(broker: &Running, words: &str) -> String {
-    let Done(code, printed, why) = group(broker, words);
-    assert_eq!(code, Some(0), "{words}: {why}");
+    let printed = group(broker, words).ok().out;
     printed.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
@@ -48,7 +47,7 @@ async fn share_groups_are_configured_reset_shown_and_deleted() {
     let set = printed(&broker, "configure w errors.deadletterqueue.topic.name=dlq.jobs");
     assert_eq!(set, "group w errors.deadletterqueue.topic.name = dlq.jobs");
     assert_has(&printed(&broker, "configure w"), "topic.name dlq.jobs changed for this group");
-    assert_has(&group(&broker, "configure w share.auto.offset.reset=soon").2, "soon");
+    assert_has(&group(&broker, "configure w share.auto.offset.reset=soon").err, "soon");
     let reset = printed(&broker, "reset-offsets w --share --topic jobs --to-offset 1");
     assert_eq!(reset, "TOPIC PARTITION START BEFORE START LAG jobs 0 - 1 4");
     assert_has(&printed(&broker, "list"), "w Empty share share");
@@ -76,10 +75,7 @@ async fn share_groups_are_configured_reset_shown_and_deleted() {
     let mut records = String::new();
     for log in std::fs::read_dir(dir.path().join("logs")).expect("it exists").flatten().filter(|it| it.path().is_dir())
     {
-        let mut dump = Command::new(env!("CARGO_BIN_EXE_chronik"));
-        let dumped = dump.args(["log", "dump", "--records"]).arg(log.path()).output().expect("it runs");
-        assert!(dumped.status.success(), "{dumped:?}");
-        records += &String::from_utf8_lossy(&dumped.stdout);
+        records += &program().args(["log", "dump", "--records"]).arg(log.path()).run().ok().out;
     }
     assert!(!records.contains("cannot be read"), "{records}");
     // The key of a ShareSnapshot: its type, and the group's name.
@@ -90,7 +86,7 @@ async fn share_groups_are_configured_reset_shown_and_deleted() {
     assert_has(&printed(&broker, "reset-offsets w2 --to-group w"), "START LAG jobs 0 - 1 4");
     assert_has(&printed(&broker, "reset-offsets w --to-end --json"), r#""start": 5, "start_before": 1"#);
     assert_eq!(printed(&broker, "delete w"), "group w deleted");
-    assert_has(&group(&broker, "describe w").2, "GROUP_ID_NOT_FOUND");
+    assert_has(&group(&broker, "describe w").err, "GROUP_ID_NOT_FOUND");
     broker.stop().await;
 }
 
@@ -101,7 +97,7 @@ async fn streams_groups_are_shown_with_their_tasks() {
     let mut client = Client::to(&broker).await;
     client.create_topic("words", 2, &[]).await;
     // This also waits for the coordinator.
-    assert_has(&group(&broker, "describe app").2, "GROUP_ID_NOT_FOUND");
+    assert_has(&group(&broker, "describe app").err, "GROUP_ID_NOT_FOUND");
     let subtopology =
         Subtopology { subtopology_id: "0".into(), source_topics: vec!["words".into()], ..Default::default() };
     let join = StreamsGroupHeartbeatRequest {
@@ -120,12 +116,12 @@ async fn streams_groups_are_shown_with_their_tasks() {
     for part in ["streams group app: Stable, members: 1", "0_0 0_1", "words 1 - 0 - m"] {
         assert_has(&described, part);
     }
-    assert_has(&group(&broker, "reset-offsets app --topic words --to-end").2, "stop its consumers first");
+    assert_has(&group(&broker, "reset-offsets app --topic words --to-end").err, "stop its consumers first");
 
     let (group_id, member_id) = ("app".into(), "m".into());
     let leave = StreamsGroupHeartbeatRequest { group_id, member_id, member_epoch: -1, ..Default::default() };
     assert_eq!(client.ask(leave).await.error_code, 0);
-    assert_has(&group(&broker, "reset-offsets app --share --topic words --to-end").2, "is a streams group");
+    assert_has(&group(&broker, "reset-offsets app --share --topic words --to-end").err, "is a streams group");
     printed(&broker, "reset-offsets app --topic words --to-end");
     assert_has(&printed(&broker, "describe app"), "streams group app: Empty, members: 0, lag: 0");
     assert_eq!(printed(&broker, "delete app"), "group app deleted");
@@ -137,26 +133,25 @@ async fn commands_warn_of_jobs_that_a_queue_loses() {
     let dir = tempfile::tempdir().expect("a directory");
     let broker = start_in(dir.path()).await;
     let mut client = Client::to(&broker).await;
-    let topic = |words: &str| chronik(&broker, &Vec::from_iter(["topic"].into_iter().chain(words.split(' '))), b"").2;
+    let topic = |words: &str| chronik(&broker, &Vec::from_iter(["topic"].into_iter().chain(words.split(' '))), b"").err;
     client.create_topic("jobs", 1, &[]).await;
     client.produce("jobs", -1, sealed(batch(&["job"]))).await;
     printed(&broker, "reset-offsets w --share --topic jobs --to-end");
     topic("configure jobs retention.ms=1h");
     let configure = "configure w chronik.delivery.delay.ms=1h errors.deadletterqueue.topic.name=dlq.w";
     for words in [configure, "describe w", "pause w"] {
-        let Done(code, _, said) = group(&broker, words);
-        assert_eq!(code, Some(0), "{said}");
+        let said = group(&broker, words).ok().err;
         assert_has(&said, "topic jobs keeps records for only 1h");
         assert_has(&said, "dlq.w of group w does not exist");
     }
-    assert_has(&chronik(&broker, &["consume", "jobs", "--share-group", "w", "-n", "0"], b"").2, "is paused");
+    assert_has(&chronik(&broker, &["consume", "jobs", "--share-group", "w", "-n", "0"], b"").err, "is paused");
     assert_has(&topic("restore jobs"), "chronik group reset-offsets w --topic jobs --to-start");
     topic("create dlq.w");
-    assert_has(&group(&broker, "describe w").2, "is not enabled");
+    assert_has(&group(&broker, "describe w").err, "is not enabled");
     topic("configure dlq.w errors.deadletterqueue.group.enable=true");
-    assert_eq!(group(&broker, "describe w").2, "");
+    assert_eq!(group(&broker, "describe w").err, "");
     topic("create w-dlq");
-    let said = group(&broker, "configure w errors.deadletterqueue.topic.name=w-dlq").2;
+    let said = group(&broker, "configure w errors.deadletterqueue.topic.name=w-dlq").err;
     assert_has(&said, "w-dlq of group w does not begin with `dlq.`");
     assert_has(&said, "w-dlq of group w is not enabled");
     printed(&broker, "configure w errors.deadletterqueue.topic.name=dlq.w");
@@ -167,7 +162,7 @@ async fn commands_warn_of_jobs_that_a_queue_loses() {
     assert_has(&topic("delete __consumer_offsets --dry-run"), "cannot be restored");
     assert_has(&topic("delete dlq.w --dry-run"), "Group w uses it");
     printed(&broker, "delete-offsets w --topic jobs");
-    assert_has(&group(&broker, "describe w").2, "If __share_group_state was deleted");
+    assert_has(&group(&broker, "describe w").err, "If __share_group_state was deleted");
     broker.stop().await;
 }
 
@@ -184,8 +179,8 @@ async fn waits_and_pauses_of_share_groups_are_shown() {
     let began = now_ms();
     client.work_on("w", jobs, 0, &[2; 100]).await;
 
-    assert_has(&group(&broker, "pause readers").2, "is no share group");
-    assert_ne!(group(&broker, "pause missing").0, Some(0));
+    assert_has(&group(&broker, "pause readers").err, "is no share group");
+    assert_ne!(group(&broker, "pause missing").code, Some(0));
     assert_eq!(printed(&broker, "pause w"), "share group w paused");
     let described = printed(&broker, "describe w");
     for part in ["paused: its workers", "back-off: 1h", "ALL DUE BY NOTE jobs 0 100 0", "no new records"] {

@@ -1,7 +1,7 @@
 //! `chronik cluster health`, `/cluster/health` and `/readyz/replicas`, with nodes that stop, hang and fall behind.
 
 use crate::disks::Cluster;
-use crate::executable::Broker;
+use crate::executable::{Broker, Run, program};
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
 use chronik_proto_kafka::api::init_producer_id::InitProducerIdRequest;
@@ -13,21 +13,20 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 fn command(line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    let mut command = program();
     command.args(["cluster", "health", "--timeout", "60"]).args(line.split(' ')).env_clear();
     command
 }
 
 /// The exit code, and all that the command prints.
 fn health(line: &str) -> (i32, String) {
-    let output = command(line).output().expect("it runs");
-    (output.status.code().expect("it exits"), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into())
+    let ran = command(line).run();
+    (ran.code.expect("it exits"), ran.all())
 }
 
 #[track_caller]
 fn expect(line: &str, code: i32, part: &str) {
-    let said = health(line);
-    assert!(said.0 == code && said.1.contains(part), "{line}: expected {code} and {part:?}, got {said:?}");
+    command(line).run().ends(code, part);
 }
 
 fn get(cluster: &Cluster, node: usize, path: &str) -> Option<(u16, String)> {
@@ -148,7 +147,7 @@ fn a_single_broker_is_healthy_and_cannot_stop() {
     let dir = tempfile::tempdir().expect("a directory");
     let broker = Broker::start(dir.path(), &[]);
     let listener = format!("--bootstrap {}", broker.address);
-    crate::mistakes::run(dir.path(), &[], &format!("topic create t {listener}")).ok();
+    crate::executable::run(dir.path(), &[], &format!("topic create t {listener}")).ok();
     expect(&format!("{listener} --wait"), 0, "The cluster is healthy.");
     expect(
         &format!("{listener} --can-stop 1"),

@@ -1,9 +1,8 @@
 //! Tests commands of an operator whose ACLs allow all operations on the cluster resource, but no operation on a topic.
 
-use crate::executable::TIMEOUT;
-use crate::mistakes::run;
+use crate::executable::{TIMEOUT, program, run};
 use chronik_kit::broker::Process;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -26,7 +25,7 @@ fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
             ports[0][1]
         );
         std::fs::write(dir.join(format!("{node}.toml")), config).expect("written");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.args(["serve", "--config", &format!("{node}.toml")]).current_dir(dir).env_clear();
         command.args(["--bootstrap", "--first-user", "admin.json"].iter().filter(|_| node == 1));
         let process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null())).expect("it starts");
@@ -44,8 +43,7 @@ fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
         by("admin", &format!("produce t --file lines --partition {partition}")).ok();
     }
     let replicas = || {
-        let topic: serde_json::Value =
-            serde_json::from_str(&by("admin", "topic describe t --json").ok().out).expect("JSON");
+        let topic: serde_json::Value = by("admin", "topic describe t --json").ok().json();
         let partitions = topic["partitions"].as_array().expect("a list").iter();
         let mut all: Vec<_> = partitions.map(|partition| partition["replicas"].to_string()).collect();
         all.sort();

@@ -1,7 +1,7 @@
 //! Writes over HTTP in the executable: results that are unknown, and the speed.
 
 use crate::broker::{Client, NAMED_PRODUCE, now_ms, produce_to, sealed, until};
-use crate::executable::Broker;
+use crate::executable::{Broker, program};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use chronik_core::batch::{Batch, Builder, RecordOut, Records};
@@ -15,7 +15,6 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 fn free_address() -> SocketAddr {
@@ -51,7 +50,7 @@ async fn a_producer_begins_a_new_epoch_after_an_abandoned_request_and_after_an_u
             // The leader stays the leader while it is stopped.
             "cluster.session_timeout_ms=120000",
         ];
-        Broker::start_with_flags(Command::new(env!("CARGO_BIN_EXE_chronik")), home.path(), &settings, &["--bootstrap"])
+        Broker::start_with_flags(program(), home.path(), &settings, &["--bootstrap"])
     };
     let nodes = std::thread::scope(|scope| {
         [0, 1, 2].map(|index| scope.spawn(move || start(index))).map(|starting| starting.join().expect("it starts"))

@@ -1,6 +1,6 @@
 //! The programs of the image `dev` and a broker with its variables, without a container.
 
-use crate::executable::TIMEOUT;
+use crate::executable::{PROGRAM, Run, TIMEOUT};
 use chronik_kit::broker::Process;
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
@@ -19,7 +19,7 @@ struct Image {
 impl Image {
     fn new() -> Self {
         let home = tempfile::tempdir().expect("a directory");
-        symlink(env!("CARGO_BIN_EXE_chronik"), home.path().join("chronik")).expect("linked");
+        symlink(PROGRAM, home.path().join("chronik")).expect("linked");
         for tool in ["topics", "broker-api-versions", "configs", "acls", "storage"] {
             symlink(format!("{IMAGE}/tool"), home.path().join(format!("kafka-{tool}"))).expect("linked");
         }
@@ -49,13 +49,7 @@ impl Image {
     /// Runs each script, and compares its exit status and a part of its output.
     fn check(&self, scripts: &[(&str, i32, &str)]) {
         for (script, status, part) in scripts {
-            let output = self.bash(script).output().expect("bash runs");
-            let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            assert!(
-                output.status.code() == Some(*status) && said.contains(part),
-                "{script}: {}\n{said}",
-                output.status
-            );
+            self.bash(script).run().ends(*status, part);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Compacted and internal topics get shadows in a plug-in, and leave it. The plug-in is the built-in engine behind the C interface.
 
-use crate::executable::TIMEOUT;
-use crate::isolation::nodes::{ISOLATED, Nodes, PROGRAM, segment_plugin};
+use crate::executable::{Run, TIMEOUT, program};
+use crate::isolation::nodes::{ISOLATED, Nodes, segment_plugin};
 use serde_json::Value;
 
 const FEW_PARTITIONS: &str = "groups.offsets_partitions = 2";
@@ -143,8 +143,7 @@ fn groups_continue_without_their_offsets_if_the_plugin_is_gone() {
     nodes.configure(FEW_PARTITIONS, None);
     nodes.start(1);
     nodes.wait("the list says that it is incomplete", || {
-        let listed = nodes.command("group list").output().expect("it runs");
-        let said = String::from_utf8_lossy(&listed.stderr);
+        let said = nodes.command("group list").run().err;
         said.contains("is offline in 2 of its partitions") && !said.contains("There are no groups")
     });
 
@@ -171,19 +170,15 @@ fn the_wrong_end_of_a_move_back_names_the_right_one() {
 #[test]
 fn a_check_of_a_rule_that_does_not_exist_fails() {
     for rule in ["zz", "K08", "u01"] {
-        let mut check = std::process::Command::new(PROGRAM);
-        let output = check.args(["plugin", "check", "--rule", rule]).arg(segment_plugin()).output().expect("it runs");
-        assert!(String::from_utf8_lossy(&output.stderr).contains("selects no rule"), "{rule}: {output:?}");
-        assert_eq!(output.status.code(), Some(2), "{rule}: {output:?}");
+        let ran = program().args(["plugin", "check", "--rule", rule]).arg(segment_plugin()).run();
+        ran.exits(2).fails_with("selects no rule");
     }
 }
 
 #[test]
 fn a_rule_that_does_not_exist_is_a_warning_beside_one_that_exists() {
-    let mut check = std::process::Command::new(PROGRAM);
+    let mut check = program();
     check.args(["plugin", "check", "--no-bench", "--rule", "zz", "--rule", "g01"]).arg(segment_plugin());
-    let output = check.output().expect("it runs");
-    assert!(output.status.success(), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stdout).contains("g01 "), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("warning: --rule zz selects no rule"), "{output:?}");
+    let ran = check.run().ok();
+    assert!(ran.out.contains("g01 ") && ran.err.contains("warning: --rule zz selects no rule"), "{ran:?}");
 }

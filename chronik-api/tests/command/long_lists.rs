@@ -2,8 +2,8 @@
 
 use crate::any_broker;
 use crate::broker::{Running, start, until};
+use crate::executable::{Ran, run};
 use crate::isolation::nodes::Nodes;
-use crate::mistakes::{Said, run};
 use crate::records_by_command::chronik;
 use chronik_api::config::Principals;
 use chronik_core::security::Principal;
@@ -11,12 +11,12 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use std::path::Path;
 
-fn command(broker: &Running, line: &str) -> Said {
+fn command(broker: &Running, line: &str) -> Ran {
     run(Path::new("."), &[], &format!("{line} --timeout 1m --bootstrap {}", broker.address))
 }
 
 fn listed(broker: &Running, line: &str) -> Value {
-    serde_json::from_str(&command(broker, &format!("{line} --json")).ok().out).expect("JSON")
+    command(broker, &format!("{line} --json")).ok().json()
 }
 
 /// The lines of a table, with single spaces.
@@ -29,7 +29,7 @@ async fn topics_have_their_sizes_on_request() {
     let broker = any_broker::start().await;
     command(&broker, "topic create empty full -p 2").ok();
     for partition in ["0", "1"] {
-        assert_eq!(chronik(&broker, &["produce", "full", "-p", partition], &[b'x'; 10_000]).0, Some(0));
+        assert_eq!(chronik(&broker, &["produce", "full", "-p", partition], &[b'x'; 10_000]).code, Some(0));
     }
     until("all logs exist", async || listed(&broker, "topic list --sizes")[0]["bytes"] == 0).await;
     let full = listed(&broker, "topic list full --sizes")[0].clone();
@@ -83,7 +83,7 @@ async fn groups_have_their_lags_on_request() {
     let broker = any_broker::start().await;
     command(&broker, "topic create t -p 2").ok();
     for partition in ["0", "1"] {
-        assert_eq!(chronik(&broker, &["produce", "t", "-p", partition], b"1\n2\n3\n4\n5\n").0, Some(0));
+        chronik(&broker, &["produce", "t", "-p", partition], b"1\n2\n3\n4\n5\n").ok();
     }
     command(&broker, "group reset-offsets both -t t --to-offset 1").ok();
     command(&broker, "group reset-offsets one -t t -p 0 --to-offset 2").ok();

@@ -1,44 +1,13 @@
 //! Ordinary mistakes with commands that cannot be undone, and with the configuration.
 
 use crate::broker::{Client, start};
-use crate::executable::{Broker, TIMEOUT};
+use crate::executable::{Broker, Ran, TIMEOUT, run};
 use crate::group_test::at_once;
 use crate::producer::{Producer, Protocol};
 use chronik_client::To;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::describe_configs::{DescribeConfigsRequest, DescribeConfigsResource};
 use std::path::Path;
-use std::process::{Command, Stdio};
-
-/// What a command has printed.
-#[derive(Debug)]
-pub struct Said {
-    pub is_ok: bool,
-    pub out: String,
-    pub err: String,
-}
-
-/// Runs a command line with only these variables.
-pub fn run(dir: &Path, variables: &[(&str, &str)], line: &str) -> Said {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
-    command.args(line.split(' ')).current_dir(dir).env_clear().envs(variables.iter().copied()).stdin(Stdio::null());
-    let (output, text) = (command.output().expect("it runs"), |bytes| String::from_utf8(bytes).expect("text"));
-    Said { is_ok: output.status.success(), out: text(output.stdout), err: text(output.stderr) }
-}
-
-impl Said {
-    #[track_caller]
-    pub fn ok(self) -> Self {
-        assert!(self.is_ok, "{self:?}");
-        self
-    }
-
-    #[track_caller]
-    pub fn fails_with(self, part: &str) -> Self {
-        assert!(!self.is_ok && self.err.contains(part), "{part:?} in {self:?}");
-        self
-    }
-}
 
 /// A broker whose topic `t` has ten records.
 struct Test {
@@ -55,7 +24,7 @@ impl Test {
         test
     }
 
-    fn run(&self, line: &str) -> Said {
+    fn run(&self, line: &str) -> Ran {
         run(self.dir.path(), &[], &format!("{line} --timeout 60 --bootstrap {}", self.broker.address))
     }
 }
@@ -108,7 +77,7 @@ fn control_characters_are_escaped_in_headings_and_errors() {
         "user create NAME --new-password-file lines",
         "topic list --command-config NAME",
     ] {
-        let Said { out, err, .. } = test.run(&line.replace("NAME", name));
+        let Ran { out, err, .. } = test.run(&line.replace("NAME", name));
         let said = out + &err;
         assert!(said.contains(r"a\u{1b}[2J\r\u{7}\nb") && !said.contains(['\x1b', '\r', '\x07']), "{line}: {said:?}");
     }
@@ -237,7 +206,7 @@ fn a_command_uses_the_brokers_of_its_properties() {
     assert_eq!(asked(&[variable, ("CHRONIK_COMMAND_CONFIG", "staging")], ""), [false, true]);
     run(dir, &[variable], "topic delete t --command-config staging").fails_with("Choose one with --bootstrap");
     run(dir, &[], "topic delete t --command-config staging").ok();
-    assert_eq!([&named, &other].map(|test| test.run("topic describe t").is_ok), [false, true]);
+    assert_eq!([&named, &other].map(|test| test.run("topic describe t").is_ok()), [false, true]);
 }
 
 #[test]
@@ -305,7 +274,7 @@ fn the_lag_is_a_lower_bound_while_a_partition_with_records_has_no_offset() {
     let said = test.run("group describe g").ok();
     assert!(said.out.contains("lag: 0 or more, since it is unknown in 1 of 3 partitions\n"), "{said:?}");
     assert!(said.err.contains("no offset in t-0. "), "{said:?}");
-    let json: serde_json::Value = serde_json::from_str(&test.run("group describe g --json").ok().out).expect("JSON");
+    let json: serde_json::Value = test.run("group describe g --json").ok().json();
     assert_eq!(json["partitions_without_offset"], serde_json::json!([{ "topic": "t", "partition": 0 }]));
     assert_eq!(json["partitions"].as_array().map(Vec::len), Some(1));
 

@@ -1,12 +1,11 @@
 //! Tests of the package files besides the executable: the configurations are valid, and completions and manual pages
 //! exist.
 
+use crate::executable::{PROGRAM, Run, program};
 use chronik_api::config::{self, Config, Sources};
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-
-const CHRONIK: &str = env!("CARGO_BIN_EXE_chronik");
 
 fn packaging(file: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging").join(file)).expect(file)
@@ -38,22 +37,20 @@ fn configurations_are_valid_with_and_without_their_examples() {
 #[test]
 fn bash_completes_commands() {
     let script = r#"source <("$0" completions bash); COMP_WORDS=(chronik top); COMP_CWORD=1; _chronik chronik top chronik; echo "${COMPREPLY[@]}""#;
-    let output = Command::new("bash").args(["-c", script, CHRONIK]).output().expect("bash");
-    assert_eq!(String::from_utf8_lossy(&output.stdout), "topic\n", "{}", String::from_utf8_lossy(&output.stderr));
+    let ran = Command::new("bash").args(["-c", script, PROGRAM]).run();
+    assert_eq!(ran.out, "topic\n", "{ran:?}");
 }
 
 #[test]
 fn each_command_has_a_manual_page() {
     let directory = tempfile::tempdir().expect("a directory");
-    let manual = |to: &Path| Command::new(CHRONIK).arg("manual").arg(to).output().expect("it runs");
-    assert!(manual(directory.path()).status.success());
+    let manual = |to: &Path| program().arg("manual").arg(to).run();
+    manual(directory.path()).ok();
     let page = |name: &str| fs::read_to_string(directory.path().join(name)).ok();
     assert!(page("chronik-topic-create.1").is_some_and(|page| page.contains("partitions")));
     assert!(page("chronik.1").is_some_and(|page| page.contains("chronik\\-serve(1)")));
     assert_eq!(page("chronik-manual.1"), None);
-    let missing = manual(&directory.path().join("missing"));
-    assert_eq!(missing.status.code(), Some(1));
-    assert!(String::from_utf8_lossy(&missing.stderr).contains("missing: "));
+    manual(&directory.path().join("missing")).exits(1).fails_with("missing: ");
 }
 
 #[test]
@@ -79,9 +76,8 @@ fn the_links_of_the_packaged_manual_work() {
 #[test]
 #[cfg(target_os = "linux")]
 fn the_allocator_keeps_only_used_memory() {
-    let mut version = Command::new(CHRONIK);
-    let output = version.arg("--version").env("MIMALLOC_VERBOSE", "1").env("MIMALLOC_ARENA_EAGER_COMMIT", "2").output();
-    let said = String::from_utf8_lossy(&output.expect("it runs").stderr).into_owned();
+    let said =
+        program().arg("--version").env("MIMALLOC_VERBOSE", "1").env("MIMALLOC_ARENA_EAGER_COMMIT", "2").run().err;
     assert!(said.contains("option 'arena_eager_commit': 0"), "{said}");
     assert!(said.contains("option 'allow_thp': 1"), "{said}");
 }
@@ -89,8 +85,7 @@ fn the_allocator_keeps_only_used_memory() {
 #[test]
 fn the_executable_and_the_chart_have_the_version_of_the_workspace() {
     let version = env!("CARGO_PKG_VERSION");
-    let said =
-        String::from_utf8(Command::new(CHRONIK).arg("--version").output().expect("it runs").stdout).expect("text");
+    let said = program().arg("--version").run().text().out;
     let rest = said.trim_end().strip_prefix(&format!("chronik {version}")).expect("it begins with the release");
     let commit = rest.strip_prefix(" (").and_then(|rest| rest.strip_suffix(')'));
     assert!(rest.is_empty() || commit.is_some_and(|commit| u64::from_str_radix(commit, 16).is_ok()), "{said}");
@@ -102,9 +97,7 @@ fn the_executable_and_the_chart_have_the_version_of_the_workspace() {
 #[cfg(target_os = "linux")]
 fn each_linked_crate_has_a_licence_text() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/licences");
-    let output = Command::new(&script).output().expect("it runs");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let texts = String::from_utf8_lossy(&output.stdout);
+    let texts = Command::new(&script).run().ok().out;
     assert!(texts.lines().any(|line| line.starts_with("==== ") && line.split(' ').any(|name| name == "tonic-prost")));
 }
 
@@ -128,9 +121,8 @@ fn a_missing_benchmark_program_is_installed_from_its_package() {
     // The program may be beside the original. A link is on the same file system there.
     let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
     let alone = directory.path().join("chronik");
-    fs::hard_link(CHRONIK, &alone).expect("linked");
-    let output = Command::new(alone).arg("bench").env("PATH", directory.path()).output().expect("it runs");
-    let said = String::from_utf8_lossy(&output.stderr);
+    fs::hard_link(PROGRAM, &alone).expect("linked");
+    let said = Command::new(alone).arg("bench").env("PATH", directory.path()).run().err;
     let (_, path) = said.trim_end().split_once("cargo install --locked --path ").expect("a command");
     let manifest = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path).join("Cargo.toml"));
     assert!(manifest.expect("a package").contains("name = \"chronik-bench\""));

@@ -4,11 +4,11 @@
 mod go;
 mod mutants;
 
-use crate::executable::optimised;
+use crate::executable::{Ran, Run, optimised};
 use serde_json::Value;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 use std::sync::{LazyLock, Mutex, PoisonError};
 use tempfile::TempDir;
 
@@ -47,8 +47,8 @@ fn compile(file: &Path, into: &Path) {
 }
 
 /// Builds the project `mine`. Cargo sets CFLAGS for the broker, which would replace the project's optimisation.
-fn make(scratch: &Path) -> Output {
-    Command::new("make").args(["-C", "mine"]).env_remove("CFLAGS").current_dir(scratch).output().expect("make runs")
+fn make(scratch: &Path) {
+    Command::new("make").args(["-C", "mine"]).env_remove("CFLAGS").current_dir(scratch).run().ok();
 }
 
 /// Runs the check. Returns the exit code and the JSON output.
@@ -57,10 +57,8 @@ fn check(library: &Path, options: &str, rules: &[&str]) -> (Option<i32>, Value) 
     let mut command = Command::new(optimised());
     command.args(["plugin", "check", "--json", "--no-bench", "--engine-options", options]).arg(library);
     command.args(rules.iter().flat_map(|rule| ["--rule", rule]));
-    let output = command.output().expect("chronik runs");
-    let reported = serde_json::from_slice(&output.stdout);
-    let words = String::from_utf8_lossy(&output.stderr);
-    (output.status.code(), reported.unwrap_or_else(|why| panic!("no JSON ({why}), but: {words}")))
+    let ran = command.run();
+    (ran.code, ran.json())
 }
 
 /// The rules with this verdict, and the reasons.
@@ -89,13 +87,11 @@ static WRONG: LazyLock<(TempDir, PathBuf)> = LazyLock::new(|| {
 fn a_project_begun_in_c_builds_and_passes_all_rules() {
     let scratch = scratch();
     let chronik = |arguments: &[&str]| {
-        let output =
-            Command::new(optimised()).args(arguments).current_dir(scratch.path()).output().expect("chronik runs");
-        (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
+        let ran = Command::new(optimised()).args(arguments).current_dir(scratch.path()).run();
+        (ran.code, ran.err)
     };
     assert_eq!(chronik(&["plugin", "new", "mine"]), (Some(0), String::new()));
-    let made = make(scratch.path());
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    make(scratch.path());
     let (code, reported) = check(&scratch.path().join("mine/mine.so"), "{}", &[]);
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!(code, Some(0));
@@ -118,17 +114,11 @@ fn a_project_begun_in_c_builds_and_passes_all_rules() {
 fn a_project_begun_in_rust_builds_and_passes_all_rules() {
     let scratch = scratch();
     let sdk = source("plugins/sdk");
-    let new = Command::new(optimised())
-        .args(["plugin", "new", "mine", "--lang", "rust", "--sdk"])
-        .arg(&sdk)
-        .current_dir(scratch.path())
-        .output()
-        .expect("chronik runs");
-    assert!(new.status.success(), "{}", String::from_utf8_lossy(&new.stderr));
+    let mut new = Command::new(optimised());
+    new.args(["plugin", "new", "mine", "--lang", "rust", "--sdk"]).arg(&sdk).current_dir(scratch.path()).run().ok();
     // The versions that the workspace is tested with, not those of the day.
     fs::copy(source("Cargo.lock"), scratch.path().join("mine/Cargo.lock")).expect("the workspace is locked");
-    let made = make(scratch.path());
-    assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
+    make(scratch.path());
     let (code, reported) = check(&scratch.path().join("mine/mine.so"), "{}", &[]);
     assert_eq!(with_verdict(&reported, "broken"), []);
     assert_eq!((code, &reported["engine"]["name"]), (Some(0), &Value::from("mine")));
@@ -323,7 +313,7 @@ fn the_commands_of_the_guide_work() {
     let path = std::env::join_paths([beside].into_iter().chain(std::env::split_paths(&path))).expect("a path");
     // The broker must be stopped even if a command fails.
     let script = format!("trap 'kill $! 2>/dev/null || :' EXIT\n{}", guide());
-    let output = Command::new("timeout")
+    let Ran { out: message, err: words, .. } = Command::new("timeout")
         .args(["240", "sh", "-e", "-c", &script])
         .current_dir(scratch.path())
         .env("PATH", path)
@@ -331,11 +321,8 @@ fn the_commands_of_the_guide_work() {
         .env("CHRONIK_KAFKA__LISTEN", &kafka)
         .env("CHRONIK_ADMIN__LISTEN", &admin)
         .env("CHRONIK_BOOTSTRAP", &kafka)
-        .output()
-        .expect("a shell runs");
-    let message = String::from_utf8_lossy(&output.stdout);
-    let words = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{message}\n{words}");
+        .run()
+        .ok();
     for part in [
         "mine/ holds an engine that works",
         "rules kept, 0 broken",

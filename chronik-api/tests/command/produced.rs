@@ -2,8 +2,9 @@
 
 use crate::any_broker;
 use crate::broker::*;
+use crate::executable::{PROGRAM, Ran, Run, program};
 use crate::group_test::at_once;
-use crate::records_by_command::{Done, chronik};
+use crate::records_by_command::chronik;
 use chronik_client::partitioner::partition_of_key;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::time::Timestamp;
@@ -20,9 +21,7 @@ const TOPIC_AGE: Duration = Duration::from_millis(2_100);
 
 /// The output of a command that succeeds.
 fn run(broker: &Running, line: &str, input: &str) -> String {
-    let Done(code, printed, why) = chronik(broker, &line.split(' ').collect::<Vec<_>>(), input.as_bytes());
-    assert_eq!(code, Some(0), "{line}: {why}");
-    printed
+    chronik(broker, &line.split(' ').collect::<Vec<_>>(), input.as_bytes()).ok().out
 }
 
 fn read(broker: &Running, topic: &str, format: &str) -> String {
@@ -32,7 +31,7 @@ fn read(broker: &Running, topic: &str, format: &str) -> String {
 /// Waits until the topic has this many records, and returns them.
 async fn awaited(broker: &Running, topic: &str, format: &str, count: usize) -> String {
     let is_complete = async || {
-        let Done(_, printed, _) = chronik(broker, &["consume", topic, "--from-beginning", "--exit-at-end"], b"");
+        let printed = chronik(broker, &["consume", topic, "--from-beginning", "--exit-at-end"], b"").out;
         printed.lines().count() >= count
     };
     until("the records are written", is_complete).await;
@@ -44,7 +43,7 @@ struct Pipe(Child);
 
 impl Pipe {
     fn open(broker: &Running, words: &str) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.arg("produce").args(words.split(' ')).args(["--bootstrap", &broker.address.to_string()]);
         Self(command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("it starts"))
     }
@@ -171,10 +170,10 @@ async fn short_runs_without_keys_use_several_partitions() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_first_line_without_the_separator_is_reported() {
     let broker = any_broker::start().await;
-    let Done(code, _, said) = chronik(&broker, &["produce", "t", "-k", ":"], b"a:1\nb\nc\n");
+    let Ran { code, err: said, .. } = chronik(&broker, &["produce", "t", "-k", ":"], b"a:1\nb\nc\n");
     assert!(code == Some(0) && said.contains(r#"line 2 of standard input lacks the separator ":""#), "{said}");
     assert_eq!((said.matches("warning").count(), read(&broker, "t", "%k=%v")), (1, "a=1\n=b\n=c\n".into()));
-    assert!(!chronik(&broker, &["produce", "t", "-k", ":"], b"a:1\n\n").2.contains("warning"));
+    assert!(!chronik(&broker, &["produce", "t", "-k", ":"], b"a:1\n\n").err.contains("warning"));
     broker.stop().await;
 }
 
@@ -261,7 +260,7 @@ async fn json_keeps_partitions_on_request_and_ends_at_a_wrong_line() {
     run(&broker, "produce t --input json", &line("by-key", other));
     for (wrong, reason) in [(line("lost", 3), "only the partitions 0 to 2"), ("{\"id\":1}\n".into(), "unknown field")] {
         let input = format!("{}\n{wrong}", line("kept", other));
-        let Done(code, _, said) =
+        let Ran { code, err: said, .. } =
             chronik(&broker, &["produce", "t", "--input", "json", "--keep-partitions"], input.as_bytes());
         assert!(
             code == Some(1) && said.contains("line 3 of standard input was not") && said.contains(reason),
@@ -286,7 +285,7 @@ async fn a_split_batch_keeps_its_headers_and_times() {
         format!("{}\n", json!({ "key": key, "value": "v", "timestamp_ms": time, "headers": headers }))
     };
     let input = [line(Some("a"), 7), line(Some("b"), 5), line(None, 9)].concat();
-    let Done(code, _, said) = chronik(&broker, &["produce", "t", "--input", "json"], input.as_bytes());
+    let Ran { code, err: said, .. } = chronik(&broker, &["produce", "t", "--input", "json"], input.as_bytes());
     assert!(code == Some(1) && said.contains("line 3 of standard input was not written"), "{said}");
     assert_eq!(fields(&broker, "t", &["timestamp_ms", "headers"]), [json!([7, headers]), json!([5, headers])]);
     broker.stop().await;
@@ -312,9 +311,8 @@ async fn the_commands_of_the_manual_replay_each_dead_letter_once() {
     let scratch = tempfile::tempdir().expect("a directory");
     for _ in 0..2 {
         let mut shell = Command::new("sh");
-        shell.args(["-c", &script]).env("BINARY", env!("CARGO_BIN_EXE_chronik")).current_dir(scratch.path());
-        let output = shell.output().expect("a shell");
-        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        shell.args(["-c", &script]).env("BINARY", PROGRAM).current_dir(scratch.path());
+        shell.run().ok();
     }
     assert_eq!(read(&broker, "jobs", "%k=%v"), "a=fine\nb=fails\nb=fails\n");
     assert_eq!(read(&broker, "jobs", "%h"), "\n\n\n", "the record lacks the letter's headers");
@@ -334,11 +332,7 @@ async fn a_letter_without_a_copy_is_not_replayed_but_can_be_copied() {
     client.work_on("workers", jobs, 0, &[REJECT]).await;
     let headers = awaited(&broker, "dlq.jobs", "%h", 1).await;
     let letter = run(&broker, "consume dlq.jobs -o 0 -e --json", "");
-    let refusal = |topic| {
-        let Done(code, _, said) = chronik(&broker, &["produce", topic, "--input", "json"], letter.as_bytes());
-        assert_eq!(code, Some(1), "{said}");
-        said
-    };
+    let refusal = |topic| chronik(&broker, &["produce", topic, "--input", "json"], letter.as_bytes()).exits(1).err;
     let said = refusal("jobs");
     let remedy = said.lines().find_map(|line| line.split_once("instead: chronik ")).expect(&said).1;
     run(&broker, "produce jobs --input json --timestamp now", &run(&broker, remedy, ""));
@@ -393,7 +387,7 @@ async fn complete_lines_do_not_wait_for_a_partial_one_and_survive_a_signal() {
 async fn an_ignored_signal_does_not_end_the_input() {
     let broker = any_broker::start().await;
     let mut command = Command::new("nohup");
-    command.args([env!("CARGO_BIN_EXE_chronik"), "produce", "t", "--bootstrap", &broker.address.to_string()]);
+    command.args([PROGRAM, "produce", "t", "--bootstrap", &broker.address.to_string()]);
     command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut pipe = Pipe(command.spawn().expect("it starts"));
     pipe.write("one\ntwo");

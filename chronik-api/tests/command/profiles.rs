@@ -1,7 +1,6 @@
 //! Profiles, and the question for a password. Each test has its own home directory.
 
-use crate::executable::Broker;
-use crate::mistakes::{Said, run};
+use crate::executable::{Broker, Ran, program, run};
 use rustix::termios::{LocalModes, tcgetattr};
 use serde_json::{Value, json};
 use std::fs::{self, File, Permissions};
@@ -9,7 +8,7 @@ use std::io::{Read, Write};
 use std::os::fd::FromRawFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::ptr::null_mut;
 
 /// Two brokers. One needs the login of alice, and the other takes no login.
@@ -31,11 +30,11 @@ impl Test {
         Self { secure: secure.address.to_string(), open: open.address.to_string(), home, _brokers: [secure, open] }
     }
 
-    fn run(&self, line: &str) -> Said {
+    fn run(&self, line: &str) -> Ran {
         self.run_with(&[], line)
     }
 
-    fn run_with(&self, variables: &[(&str, &str)], line: &str) -> Said {
+    fn run_with(&self, variables: &[(&str, &str)], line: &str) -> Ran {
         let home = [("HOME", self.home.path().to_str().expect("text"))];
         run(self.home.path(), &[&home, variables].concat(), line)
     }
@@ -107,7 +106,7 @@ fn profiles_are_listed_replaced_and_deleted_in_a_private_file() {
     test.run(&format!("{create} password --save-password")).fails_with("--replace");
     test.run(&format!("{create} password --save-password --replace")).ok();
     assert_eq!(fs::metadata(&file).expect("it exists").permissions().mode() & 0o777, 0o600);
-    let listed: Value = serde_json::from_str(&test.run("profile list --json").ok().out).expect("JSON");
+    let listed: Value = test.run("profile list --json").ok().json();
     let settings = json!({ "user": "alice", "save-password": true });
     assert_eq!(listed, json!([{ "profile": "prod", "in_use": true, "bootstrap": test.secure, "settings": settings }]));
     assert!(test.run("profile list").ok().out.ends_with("--save-password --user alice\n"));
@@ -158,7 +157,7 @@ fn only_a_terminal_asks_for_the_password() {
             (File::from_raw_fd(screen), File::from_raw_fd(terminal))
         };
         let copy = || terminal.try_clone().expect("a descriptor");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.args(line.split(' ')).env_clear().stdin(copy()).stdout(Stdio::null()).stderr(copy());
         let mut child = command.spawn().expect("it starts");
         assert_eq!(read_until(&screen, ": "), format!("Password of alice at {}: ", test.secure));

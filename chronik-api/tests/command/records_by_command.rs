@@ -3,6 +3,7 @@
 
 use crate::any_broker;
 use crate::broker::*;
+use crate::executable::{Ran, Run, program};
 use crate::group_test::{at_once, on_disk};
 use crate::producer::{Producer, Protocol};
 use chronik_proto_kafka::api::produce::ProduceRequest;
@@ -10,31 +11,16 @@ use chronik_proto_kafka::{ErrorCode, Request, decode_response, encode_response, 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-/// The exit code of a command, and what it has written to standard output and standard error.
-pub struct Done(pub Option<i32>, pub String, pub String);
-
 /// Runs a command against the broker, with this standard input.
-pub fn chronik(broker: &Running, words: &[&str], input: &[u8]) -> Done {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
-    command.args(words).args(["--bootstrap", &broker.address.to_string()]);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("it starts");
-    // The command may end before it has read everything.
-    let _ = child.stdin.take().expect("piped").write_all(input);
-    let output = child.wait_with_output().expect("it ends");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    Done(output.status.code(), text(output.stdout), text(output.stderr))
+pub fn chronik(broker: &Running, words: &[&str], input: &[u8]) -> Ran {
+    program().args(words).args(["--bootstrap", &broker.address.to_string()]).offer(input).text()
 }
 
 /// All records of a topic in this format.
 fn read(broker: &Running, topic: &str, more: &[&str]) -> String {
-    let Done(code, printed, why) =
-        chronik(broker, &[&["consume", topic, "--from-beginning", "--exit-at-end"], more].concat(), b"");
-    assert_eq!(code, Some(0), "{why}");
-    printed
+    chronik(broker, &[&["consume", topic, "--from-beginning", "--exit-at-end"], more].concat(), b"").ok().out
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,8 +34,7 @@ async fn all_lines_before_a_bad_one_are_written() {
     for (topic, codec) in [("table", "none"), ("tables", "ZSTD")] {
         let input = format!("{keyed}no key\nlater:x\n");
         let produce = ["produce", topic, "-k", ":", "--compression", codec];
-        let Done(code, _, said) = chronik(&broker, &produce, input.as_bytes());
-        assert_eq!(code, Some(1), "{said}");
+        let said = chronik(&broker, &produce, input.as_bytes()).exits(1).err;
         assert!(
             said.contains("line 101 of standard input was not written") && said.contains("INVALID_RECORD"),
             "{said}"
@@ -63,8 +48,7 @@ async fn all_lines_before_a_bad_one_are_written() {
     let scratch = tempfile::tempdir().expect("a directory");
     let file = scratch.path().join("lines").display().to_string();
     std::fs::write(&file, format!("a\n{}\nb\n", "x".repeat(2_000))).expect("written");
-    let Done(code, _, said) = chronik(&broker, &["produce", "small", "--file", &file], b"");
-    assert_eq!(code, Some(1), "{said}");
+    let said = chronik(&broker, &["produce", "small", "--file", &file], b"").exits(1).err;
     assert!(said.contains(&format!("line 2 of {file} was not written")) && said.contains("TOO_LARGE"), "{said}");
     assert_eq!(read(&broker, "small", &[]), "a\n");
     broker.stop().await;
@@ -132,14 +116,15 @@ async fn lines_that_are_sent_again_are_written_once() {
     for (topic, fault) in [("lost", Fault::Lost), ("storage", Fault::StorageError)] {
         client.create_topic(topic, 1, &[]).await;
         faults.lock().expect("no panic").push(fault);
-        let Done(code, _, said) = chronik(&broker, &["produce", topic], b"a\nb\n");
+        let Ran { code, err: said, .. } = chronik(&broker, &["produce", topic], b"a\nb\n");
         assert_eq!((code, faults.lock().expect("no panic").len()), (Some(0), 0), "{said}");
         assert_eq!(read(&broker, topic, &[]), "a\nb\n", "{fault:?}");
 
         // Without idempotence, the command does not know.
         faults.lock().expect("no panic").push(fault);
-        let Done(code, _, said) = chronik(&broker, &["produce", topic, "--acks", "1"], b"c\n");
-        assert!(code == Some(1) && said.contains("line 1 of standard input may not have been written"), "{said}");
+        chronik(&broker, &["produce", topic, "--acks", "1"], b"c\n")
+            .exits(1)
+            .fails_with("line 1 of standard input may not have been written");
     }
     broker.stop().await;
 }
@@ -153,8 +138,7 @@ async fn batches_respect_the_limit_of_the_topic() {
     let many: String = (0..3_000).map(|number| format!("{number:0>100}\n")).collect();
     let long = ["a".repeat(400_000), "b".repeat(900_000), "c\n".into()].join("\n");
     for (topic, lines) in [("low", many), ("usual", long)] {
-        let Done(code, _, said) = chronik(&broker, &["produce", topic], lines.as_bytes());
-        assert_eq!(code, Some(0), "{said}");
+        chronik(&broker, &["produce", topic], lines.as_bytes()).ok();
         assert!(read(&broker, topic, &[]) == lines, "{topic}: other lines were read");
     }
     broker.stop().await;
@@ -167,9 +151,7 @@ async fn keys_can_be_deleted_and_separators_escaped() {
     client.create_topic("t", 1, &[]).await;
     // As Windows saves it.
     let lines = "\u{feff}a\t1\r\nb\t\\N\r\nc\t\r\n\r\n\r\n";
-    let Done(code, _, said) =
-        chronik(&broker, &["produce", "t", "-k", r"\t", "--null-marker", r"\N"], lines.as_bytes());
-    assert_eq!(code, Some(0), "{said}");
+    chronik(&broker, &["produce", "t", "-k", r"\t", "--null-marker", r"\N"], lines.as_bytes()).ok();
     assert_eq!(read(&broker, "t", &["-f", r"%k=%v|", "--null-marker", "null"]), "a=1|b=null|c=|");
     assert_eq!(read(&broker, "t", &["-f", r"%k=%v\x7c"]), "a=1|b=|c=|");
     let json = read(&broker, "t", &["--json"]);
@@ -211,8 +193,7 @@ async fn a_partition_that_cannot_be_read_does_not_stop_the_others() {
     let broker = start(on_disk(scratch.path())).await;
     Client::to(&broker).await.create_topic("t", 3, &[]).await;
     for (partition, value) in [("0", "left"), ("1", "broken"), ("1", "broken"), ("1", "broken"), ("2", "right")] {
-        let Done(code, _, why) = chronik(&broker, &["produce", "t", "-p", partition], value.as_bytes());
-        assert_eq!(code, Some(0), "{why}");
+        chronik(&broker, &["produce", "t", "-p", partition], value.as_bytes()).ok();
     }
     broker.stop().await;
     let segment = segment_with(scratch.path(), "broken").expect("its file");
@@ -225,7 +206,7 @@ async fn a_partition_that_cannot_be_read_does_not_stop_the_others() {
     let broker = start(on_disk(scratch.path())).await;
     let all = ["consume", "t", "--from-beginning", "--exit-at-end", "--timeout", "2"];
     for more in [&[][..], &["--group", "readers"]] {
-        let Done(code, printed, said) = chronik(&broker, &[&all[..], more].concat(), b"");
+        let Ran { code, out: printed, err: said, .. } = chronik(&broker, &[&all[..], more].concat(), b"");
         let mut lines: Vec<&str> = printed.lines().collect();
         lines.sort_unstable();
         assert_eq!((code, &lines[..]), (Some(1), &["left", "right"][..]), "{more:?}: {said}");

@@ -1,14 +1,13 @@
 //! The listener of the schema registry in the executable: its memory, its port, and its speed.
 
 use crate::broker::Client;
-use crate::executable::Broker;
+use crate::executable::{Broker, Run, program};
 use chronik_kit::http::{Request, Response};
 use chronik_kit::ports::free_port;
 use chronik_proto_kafka::api::metadata::MetadataRequest;
 use serde_json::{Value, json};
 use std::io::{BufReader, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 const MIB: usize = 1 << 20;
@@ -138,11 +137,9 @@ async fn a_broker_without_the_key_opens_no_port_and_creates_nothing() {
     #[cfg(target_os = "linux")]
     assert_eq!(listening_ports(broker.pid()), [broker.address.port()]);
     std::fs::write(home.path().join("s.avsc"), r#""int""#).expect("written");
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    let mut command = program();
     command.args(["schema", "register", "s", "s.avsc", "--bootstrap", &broker.address.to_string()]);
-    let refused = command.current_dir(home.path()).output().expect("it runs");
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(!refused.status.success() && said.contains("registry.listen"), "{said}");
+    command.current_dir(home.path()).run().fails_with("registry.listen");
     let all_topics = MetadataRequest { topics: None, ..Default::default() };
     assert!(Client::at(broker.address).await.ask(all_topics).await.topics.is_empty());
 }
@@ -155,14 +152,13 @@ fn a_port_in_use_and_a_missing_certificate_are_reported_with_their_keys() {
     let missing = ["registry.listen=127.0.0.1:0", "registry.tls.cert=missing.pem", "registry.tls.key=missing.key"];
     for (settings, key) in [(&[&*taken][..], "registry.listen"), (&missing, "registry.tls")] {
         for words in [&["config", "check"][..], &["serve"]] {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+            let mut command = program();
             command.args(words);
             for setting in ["kafka.listen=127.0.0.1:0", "admin.enabled=false"].iter().chain(settings) {
                 command.args(["--set", setting]);
             }
-            let done = command.current_dir(home.path()).output().expect("it runs");
-            let said = String::from_utf8_lossy(&[done.stdout, done.stderr].concat()).into_owned();
-            assert!(!done.status.success() && said.contains(key), "{words:?} {settings:?}: {said}");
+            let said = command.current_dir(home.path()).run().fails().all();
+            assert!(said.contains(key), "{words:?} {settings:?}: {said}");
         }
     }
 }

@@ -1,11 +1,10 @@
 //! A rebalance for a new node, `topic replicas --reduce`, and a drained node that starts again.
 
-use crate::executable::TIMEOUT;
-use crate::mistakes::run;
+use crate::executable::{TIMEOUT, program, run};
 use chronik_kit::broker::Process;
 use chronik_kit::ports::free_port;
 use serde_json::Value;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -22,7 +21,7 @@ fn a_node_gets_replicas_is_drained_restarts_and_is_replaced() {
             ports[0][1]
         );
         std::fs::write(dir.join(format!("{node}.toml")), config).expect("written");
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.args(["serve", "--config", &format!("{node}.toml")]).current_dir(dir).env_clear();
         command.args((node == 1).then_some("--bootstrap"));
         let process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null())).expect("it starts");
@@ -31,7 +30,7 @@ fn a_node_gets_replicas_is_drained_restarts_and_is_replaced() {
     };
     let by = |line: &str| run(dir, &[], &format!("{line} --timeout 60 --bootstrap 127.0.0.1:{}", ports[0][0]));
     let counts = || {
-        let topic: Value = serde_json::from_str(&by("topic describe t --json").ok().out).expect("JSON");
+        let topic: Value = by("topic describe t --json").ok().json();
         let all = || topic["partitions"].as_array().into_iter().flatten().filter_map(|it| it["replicas"].as_array());
         [1, 2, 3].map(|node| all().filter(|replicas| replicas.contains(&node.into())).count())
     };

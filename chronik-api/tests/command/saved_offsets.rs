@@ -2,13 +2,13 @@
 
 use crate::broker::{Running, start};
 use crate::command_line::chronik;
-use crate::mistakes::{Said, run};
+use crate::executable::{Ran, run};
 use chronik_api::config::Principals;
 use chronik_core::security::Principal;
 use std::fs::{self, File};
 use std::path::Path;
 
-fn command(broker: &Running, line: &str) -> Said {
+fn command(broker: &Running, line: &str) -> Ran {
     run(Path::new("."), &[], &format!("{line} --timeout 1m --bootstrap {}", broker.address))
 }
 

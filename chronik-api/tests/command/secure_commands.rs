@@ -1,28 +1,16 @@
 //! Commands as clients of listeners that require TLS or a login.
 
-use crate::executable::Broker;
+use crate::executable::{Broker, Run, bare, program};
 use std::path::Path;
-use std::process::{Command, Output, Stdio};
-
-const CHRONIK: &str = env!("CARGO_BIN_EXE_chronik");
-
-fn chronik(dir: &Path, arguments: &[&str]) -> Output {
-    let mut command = Command::new(CHRONIK);
-    command.args(arguments).current_dir(dir).env_clear().stdin(Stdio::null());
-    command.output().expect("it runs")
-}
+use std::process::Stdio;
 
 fn succeeds(dir: &Path, arguments: &[&str]) -> String {
-    let output = chronik(dir, arguments);
-    assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    String::from_utf8(output.stdout).expect("text")
+    bare(dir, arguments.iter().copied()).run().text().ok().out
 }
 
 /// The error message of a command that must fail.
 fn fails(dir: &Path, arguments: &[&str]) -> String {
-    let output = chronik(dir, arguments);
-    assert!(!output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stdout));
-    String::from_utf8(output.stderr).expect("text")
+    bare(dir, arguments.iter().copied()).run().text().fails().err
 }
 
 /// A directory with an authority, and certificates for nodes 1 and 2.
@@ -160,7 +148,7 @@ fn a_command_outlasts_its_sessions() {
     let login = ["--user", "app", "--password-file", "password", "--ca", "certs/ca.pem", "--bootstrap", &at];
     let read = || succeeds(dir, &[&["consume", "t", "--from-beginning", "--exit-at-end"], &login[..]].concat());
     // With acks=1, the command cannot repeat a request after which the broker has closed the connection.
-    let mut produce = Command::new(CHRONIK);
+    let mut produce = program();
     produce.args(["produce", "t", "--acks", "1"]).args(login).current_dir(dir).env_clear().stdin(Stdio::piped());
     let mut produce = produce.spawn().expect("it starts");
     let mut input = produce.stdin.take().expect("piped");

@@ -1,12 +1,11 @@
 //! Tests of `chronik topic shadow` with faulty plug-ins, and of what `move-storage` refuses.
 
-use crate::executable::{Broker, TIMEOUT};
+use crate::executable::{Broker, Ran, Run, TIMEOUT, program};
 use chronik_kit::wait::Wait;
 use serde_json::Value;
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Behaviour of `calls.c` that keeps the contract, or that the host tolerates, or that concerns calls which a shadow does not get.
@@ -45,35 +44,23 @@ fn start(dir: &Path, plugins: &[(String, PathBuf, &str)]) -> Broker {
     Broker::start_with_file(dir, &["storage.engine=segment", "node.data_dir=data"], "chronik.toml")
 }
 
-/// Runs a command with this input. Returns whether it succeeded, and what it printed to both streams.
-pub fn run_with(broker: &Broker, words: &str, input: &str) -> (bool, String, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
-    command.args(words.split(' ')).args(["--bootstrap", &broker.address.to_string()]);
-    let mut child =
-        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
-    child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");
-    let output = child.wait_with_output().expect("it ends");
-    let [out, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    (output.status.success(), out, errors)
+/// Runs a command with this input.
+pub fn run_with(broker: &Broker, words: &str, input: &str) -> Ran {
+    program().args(words.split(' ')).args(["--bootstrap", &broker.address.to_string()]).pipe(input)
 }
 
 pub fn run(broker: &Broker, words: &str, input: &str) -> String {
-    let (ok, out, errors) = run_with(broker, words, input);
-    assert!(ok, "{words}: {out}{errors}");
-    out
+    run_with(broker, words, input).ok().out
 }
 
 fn refused(broker: &Broker, words: &str) -> String {
-    let (ok, out, errors) = run_with(broker, words, "");
-    assert!(!ok, "{words}: {out}");
-    errors
+    run_with(broker, words, "").fails().err
 }
 
 /// Waits until the report of a topic's shadow fulfils the condition.
 fn report(broker: &Broker, topic: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
     Wait::at_most(TIMEOUT).pause_ms(200).until(topic, || {
-        let (_, out, errors) = run_with(broker, &format!("topic shadow {topic} --json"), "");
-        let report = serde_json::from_str(&out).unwrap_or_else(|_| panic!("{out}{errors}"));
+        let report = run_with(broker, &format!("topic shadow {topic} --json"), "").json();
         if is_expected(&report) { Ok(report) } else { Err(format!("{report:#}")) }
     })
 }
@@ -175,8 +162,8 @@ fn a_move_from_memory_says_that_records_are_not_synced() {
     let broker = start(dir.path(), &[]);
     run(&broker, "topic create t --config chronik.storage=memory", "");
     run(&broker, "topic move-storage t segment --without-shadow", "");
-    let (ok, _, notes) = run_with(&broker, "topic move-storage t --confirm", "");
+    let notes = run_with(&broker, "topic move-storage t --confirm", "").ok().err;
     let remedy = "topic configure t chronik.durability=fsync";
-    assert!(ok && notes.contains(remedy), "{notes}");
+    assert!(notes.contains(remedy), "{notes}");
     run(&broker, remedy, "");
 }

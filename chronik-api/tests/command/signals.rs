@@ -1,6 +1,7 @@
 //! Tests of signals and of the messages to the service manager. The executable runs directly, in a terminal, and under
 //! `nohup`.
 
+use crate::executable::PROGRAM;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File};
 use std::os::unix::net::UnixDatagram;
@@ -9,7 +10,6 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
-const CHRONIK: &str = env!("CARGO_BIN_EXE_chronik");
 /// The timeout of each step.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -26,7 +26,7 @@ impl Process {
         let home = tempfile::tempdir().expect("a directory");
         let mut process = Self { home, child: None };
         process.write(config);
-        let serve = format!("exec {CHRONIK} serve --config chronik.toml 2> log");
+        let serve = format!("exec {PROGRAM} serve --config chronik.toml 2> log");
         // The tests themselves may run under `nohup`, which processes inherit.
         let mut command = Command::new("env");
         command.arg("--default-signal=HUP");

@@ -1,7 +1,7 @@
 //! Tests of the project of `chronik plugin new --template sqlite`: it passes all rules, serves a broker, and does what its
 //! comments promise beyond the contract.
 
-use crate::executable::{Broker, TIMEOUT, optimised};
+use crate::executable::{Broker, Run, TIMEOUT, optimised};
 use chronik_base::ids::Offset;
 use chronik_base::pending::Pending;
 use chronik_base::wal::{EngineError, OpenMode, OpenOptions, WalEngine};
@@ -23,10 +23,12 @@ const EMPTY_DATABASE_BYTES_MAX: u64 = 64 << 10;
 /// The bytes of the project's library. A static directory would never be removed.
 static LIBRARY: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let scratch = scratch();
-    output(
-        Command::new(optimised()).args(["plugin", "new", "mine", "--template", "sqlite"]).current_dir(scratch.path()),
-    );
-    output(Command::new("make").args(["-C", "mine", "CFLAGS=-O2 -Werror"]).current_dir(scratch.path()));
+    Command::new(optimised())
+        .args(["plugin", "new", "mine", "--template", "sqlite"])
+        .current_dir(scratch.path())
+        .run()
+        .ok();
+    Command::new("make").args(["-C", "mine", "CFLAGS=-O2 -Werror"]).current_dir(scratch.path()).run().ok();
     fs::read(scratch.path().join("mine/mine.so")).expect("it is built")
 });
 
@@ -44,14 +46,6 @@ fn library() -> (TempDir, PathBuf) {
         fs::set_permissions(path, fs::Permissions::from_mode(0o755)).expect("it is this user's");
     }
     (scratch, library)
-}
-
-/// The standard output of a command that must succeed.
-fn output(command: &mut Command) -> String {
-    let output = command.output().expect("the command runs");
-    let text = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{command:?}: {text}{}", String::from_utf8_lossy(&output.stderr));
-    text
 }
 
 fn start(directory: &Path) -> PluginEngine {
@@ -90,7 +84,8 @@ fn copy_of(directory: &Path) -> TempDir {
 #[test]
 fn the_project_passes_all_rules_and_allows_all_settings() {
     let (_scratch, library) = library();
-    let report = output(Command::new(optimised()).args(["plugin", "check", "--json", "--no-bench"]).arg(library));
+    let report =
+        Command::new(optimised()).args(["plugin", "check", "--json", "--no-bench"]).arg(library).run().ok().out;
     let report: Value = serde_json::from_str(&report).expect("JSON");
     assert_eq!(report["engine"]["name"], "mine");
     assert_eq!(report["engine"]["survives"], "power loss");
@@ -122,19 +117,22 @@ fn a_compacted_topic_keeps_its_last_values_after_a_kill() {
         command
     };
     let broker = Broker::start_optimised(scratch.path(), &settings);
-    output(&mut chronik(&broker, "topic create prices --partitions 1 --config cleanup.policy=compact"));
+    chronik(&broker, "topic create prices --partitions 1 --config cleanup.policy=compact").run().ok();
     for round in 1..=3 {
         let input = scratch.path().join("input");
         fs::write(&input, format!("apples:{round}\npears:{round}0\n")).expect("written");
-        output(chronik(&broker, "produce prices --key-separator :").stdin(fs::File::open(input).expect("it is there")));
+        chronik(&broker, "produce prices --key-separator :")
+            .stdin(fs::File::open(input).expect("it is there"))
+            .run()
+            .ok();
     }
-    output(&mut chronik(&broker, "topic compact prices --wait"));
+    chronik(&broker, "topic compact prices --wait").run().ok();
     drop(broker);
 
     let broker = Broker::start_optimised(scratch.path(), &settings);
-    let records = output(&mut chronik(&broker, r"consume prices --from-beginning --exit-at-end --format %o:%k=%v\n"));
+    let records = chronik(&broker, r"consume prices --from-beginning --exit-at-end --format %o:%k=%v\n").run().ok().out;
     assert_eq!(records, "4:apples=3\n5:pears=30\n");
-    assert!(output(&mut chronik(&broker, "topic describe prices")).contains("chronik.storage.survives = power-loss"));
+    assert!(chronik(&broker, "topic describe prices").run().ok().out.contains("chronik.storage.survives = power-loss"));
     broker.stop();
 }
 

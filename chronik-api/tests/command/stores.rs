@@ -1,15 +1,14 @@
 //! The owner of an object store, and the commands that check, restore and adopt one.
 
-use crate::executable::{Broker, TIMEOUT};
+use crate::executable::{Broker, Run, TIMEOUT, program};
 use chronik_kit::broker::Process;
 use chronik_kit::ports::free_port;
 use chronik_kit::wait::Wait;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use std::{fs, thread};
 use tempfile::TempDir;
@@ -96,7 +95,7 @@ impl Site<'_> {
 
     /// Returns the standard output, or both outputs as the error.
     fn try_with(&self, line: &str, input: &str) -> Result<String, String> {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.current_dir(self.home.0.path()).args(line.split(' '));
         let offline = ["remote verify", "remote states", "remote restore", "cluster recover"];
         let is_offline = offline.iter().any(|offline| line.starts_with(offline));
@@ -106,12 +105,8 @@ impl Site<'_> {
         if !is_offline {
             command.args(["--bootstrap", &self.address, "--timeout", "30"]);
         }
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
-        child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("written");
-        let output = child.wait_with_output().expect("it ends");
-        let [out, err] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        if output.status.success() { Ok(out) } else { Err(out + &err) }
+        let ran = command.pipe(input);
+        if ran.is_ok() { Ok(ran.out) } else { Err(ran.all()) }
     }
 
     fn run(&self, line: &str) -> String {
@@ -351,7 +346,7 @@ fn the_advice_to_delete_records_ends_when_their_object_is_back() {
     let site = with_records(&home);
     let object = home.objects("/records/").remove(0);
     fs::rename(&object, home.path("away")).expect("moved");
-    let mut consume = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    let mut consume = program();
     consume.args(["consume", "t", "--from-beginning", "--bootstrap", &site.address]);
     let waiting = Process::spawn_with_log(&mut consume, &home.path("consumer")).expect("it starts");
     site.until_reports("may have the records. Only otherwise run `chronik topic delete-records t");
@@ -406,7 +401,7 @@ fn no_deletion_is_advised_for_the_objects_of_a_store_that_is_not_mounted() {
     }
     let site = site.start();
     site.until_reports("is not the one");
-    let mut consume = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    let mut consume = program();
     consume.args(["consume", "t", "--from-beginning", "--bootstrap", &site.address]);
     let _waiting = Process::spawn_with_log(&mut consume, &home.path("consumer")).expect("it starts");
     site.until_reports("node 1, read, for ");
@@ -486,7 +481,7 @@ fn nodes_with_separate_stores_report_it_and_keep_their_records() {
             raft[1]
         );
         let settings = site.settings.iter().map(String::as_str).chain(of_cluster.split(' '));
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.current_dir(home.0.path()).args(["serve", "--bootstrap"]).args(settings.flat_map(|it| ["--set", it]));
         (Process::spawn_with_log(&mut command, &home.path("log")).expect("it starts"), site)
     };

@@ -1,6 +1,6 @@
 //! A single broker that finds logs of another time or cluster, lacks a plug-in, or gets another one.
 
-use crate::executable::{Broker, TIMEOUT};
+use crate::executable::{Broker, Run, TIMEOUT, program};
 use crate::shadows::{run, run_with};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ const METADATA: &str = "00000000000000000000000000000001-0";
 const CONSUME: &str = "consume t --from-beginning --exit-at-end --timeout 2";
 
 fn start(dir: &Path, flags: &[&str]) -> Broker {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+    let mut command = program();
     if dir.join("chronik.toml").exists() {
         command.env("CHRONIK_CONFIG", "chronik.toml");
     }
@@ -25,8 +25,7 @@ fn configure(dir: &Path, library: Option<&Path>) {
 }
 
 fn plugin(dir: &Path, name: &str) -> PathBuf {
-    let created = Command::new(env!("CARGO_BIN_EXE_chronik")).args(["plugin", "new", name]).current_dir(dir).output();
-    assert!(created.is_ok_and(|output| output.status.success()));
+    program().args(["plugin", "new", name]).current_dir(dir).run().ok();
     assert!(Command::new("make").args(["-sC", name]).current_dir(dir).status().is_ok_and(|status| status.success()));
     dir.join(name).join(format!("{name}.so"))
 }
@@ -53,7 +52,7 @@ fn with_topic(dir: &Path) -> String {
 }
 
 fn is_offline(broker: &Broker) -> bool {
-    !run_with(broker, CONSUME, "").0
+    !run_with(broker, CONSUME, "").is_ok()
 }
 
 #[test]
@@ -124,9 +123,8 @@ fn a_broker_without_its_metadata_log_does_not_start_beside_its_former_logs() {
     copy(&dir.join("intact/logs").join(METADATA), &metadata);
     assert_eq!(run(&start(dir, &[]), CONSUME, ""), "record\n");
 
-    let mut dump = Command::new(env!("CARGO_BIN_EXE_chronik"));
-    let dump = dump.args(["log", "dump", "--records"]).arg(dir.join("kept/logs").join(log)).output().expect("it runs");
-    assert!(dump.status.success() && String::from_utf8_lossy(&dump.stdout).contains("\"record\""), "{dump:?}");
+    let dump = program().args(["log", "dump", "--records"]).arg(dir.join("kept/logs").join(log)).run().ok();
+    assert!(dump.out.contains("\"record\""), "{dump:?}");
 }
 
 #[test]
@@ -184,7 +182,7 @@ fn the_directory_of_an_engine_is_only_for_its_plugin_and_its_cluster() {
     configure(dir, Some(&other));
     let broker = start(dir, &[]);
     assert!(is_offline(&broker));
-    let (_, _, why) = run_with(&broker, "topic create u --config chronik.storage=cold", "");
+    let why = run_with(&broker, "topic create u --config chronik.storage=cold", "").err;
     assert!(why.contains("was written by the plug-in mine"), "{why}");
     broker.stop();
 

@@ -72,7 +72,7 @@ async fn a_topic_is_configured_just_after_the_controller_was_paused() {
     let other = metadata.brokers.iter().find(|broker| broker.node_id != metadata.controller_id).expect("three nodes");
     nodes.process(metadata.controller_id as usize).signal(Signal::STOP);
     let line = format!("topic configure t retention.ms=1h --timeout 60 --bootstrap 127.0.0.1:{}", other.port);
-    let said = crate::mistakes::run(Path::new("."), &[], &line).ok();
+    let said = crate::executable::run(Path::new("."), &[], &line).ok();
     assert!(said.out.contains("retention.ms = 3600000"), "{said:?}");
 }
 

@@ -1,6 +1,7 @@
 //! Runs the commands of `docs/tutorial.md` in one shell, on free ports, and compares their output with the page.
 
 use crate::command_line::directory;
+use crate::executable::PROGRAM;
 use chronik_kit::manual::root;
 use chronik_kit::wait::Wait;
 use std::fs;
@@ -70,7 +71,7 @@ pub struct Shell {
 
 impl Shell {
     pub fn start(dir: &Path) -> Self {
-        let programs = Path::new(env!("CARGO_BIN_EXE_chronik")).parent().expect("a directory");
+        let programs = Path::new(PROGRAM).parent().expect("a directory");
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").expect("it is set"));
         let mut command = Command::new("bash");
         command.current_dir(dir).env_clear().env("PATH", path).env("HOME", dir);

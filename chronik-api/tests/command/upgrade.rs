@@ -1,8 +1,9 @@
 //! Tests of `chronik cluster upgrade`, and of what the admin endpoint shows of an upgrade.
 
 use crate::broker::*;
+use crate::executable::Ran;
 use crate::group_test::on_disk;
-use crate::records_by_command::{Done, chronik};
+use crate::records_by_command::chronik;
 use chronik_proto_kafka::api::update_features::{FeatureUpdateKey, UpdateFeaturesRequest};
 use serde_json::{Value, json};
 use std::path::Path;
@@ -20,14 +21,13 @@ async fn start_in(dir: &Path) -> Running {
 }
 
 /// Runs the command with the admin port of one broker and the listener of another.
-fn upgrade(admin: &Running, listener: &Running, more: &[&str]) -> Done {
+fn upgrade(admin: &Running, listener: &Running, more: &[&str]) -> Ran {
     let admin = admin.admin.expect("it has one").to_string();
     chronik(listener, &[&["cluster", "upgrade", "--admin", &admin], more].concat(), b"")
 }
 
 fn shown(broker: &Running, more: &[&str]) -> String {
-    let Done(code, printed, why) = upgrade(broker, broker, more);
-    assert_eq!(code, Some(0), "{why}");
+    let printed = upgrade(broker, broker, more).ok().out;
     printed.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
@@ -74,9 +74,9 @@ async fn an_upgrade_is_shown_with_its_age_until_the_command_finalizes_it() {
     assert_has(&broker.get("/cluster").await, &["ChronikUpgradeNotFinalized"]);
     assert_has(&broker.get("/page/state").await, &["upgrade_not_finalized", r#""feature":"share.version""#]);
 
-    let Done(code, _, why) = upgrade(&broker, &other, &["--finalize"]);
+    let Ran { code, err: why, .. } = upgrade(&broker, &other, &["--finalize"]);
     assert!(code == Some(2) && why.contains("different clusters"), "{why}");
-    let Done(_, printed, said) = upgrade(&broker, &broker, &["--finalize", "--dry-run"]);
+    let Ran { out: printed, err: said, .. } = upgrade(&broker, &broker, &["--finalize", "--dry-run"]);
     assert!(
         said.contains("would finalize group.version 1, share.version 2.") && !printed.contains("Finalized:"),
         "{said}"

@@ -1,6 +1,7 @@
 //! A node without a controller may have outdated metadata, so commands conclude nothing from its answers.
 
-use crate::isolation::nodes::{Nodes, PROGRAM};
+use crate::executable::{Ran, Run, program};
+use crate::isolation::nodes::Nodes;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -21,14 +22,11 @@ fn commands_do_not_take_a_node_without_a_controller_for_the_controller() {
         nodes.process(node).signal(Signal::KILL);
     }
     let run = |words: &str| {
-        let mut command = std::process::Command::new(PROGRAM);
-        command.args(words.split(' ')).args(["--timeout", "1", "--bootstrap", &nodes.address(1, 0).to_string()]);
-        let output = command.output().expect("it runs");
-        let [out, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).expect("text"));
-        (output.status.code(), out, errors)
+        let options = ["--timeout", "1", "--bootstrap", &nodes.address(1, 0).to_string()];
+        program().args(words.split(' ')).args(options).run().text()
     };
     let refusal = |words: &str| {
-        let (code, _, errors) = run(words);
+        let Ran { code, err: errors, .. } = run(words);
         code == Some(1) && errors.contains("no node is the controller") && !errors.contains("about to")
     };
     nodes.wait("the command lacks a controller", || refusal("topic move-storage t"));
@@ -43,10 +41,10 @@ fn commands_do_not_take_a_node_without_a_controller_for_the_controller() {
         ("broker list", "active"),
         (&format!("consume own -p {own} -o 0 -e"), "kept\n"),
     ] {
-        let (code, out, errors) = run(words);
+        let Ran { code, out, err: errors, .. } = run(words);
         assert!(code == Some(1) && out.contains(known) && errors.contains("may be outdated"), "{words}: {out}{errors}");
     }
-    let (code, out, errors) = run(&format!("consume own -p {own} -o 0 -n 1"));
+    let Ran { code, out, err: errors, .. } = run(&format!("consume own -p {own} -o 0 -n 1"));
     assert!(code == Some(0) && out == "kept\n" && errors.contains("warning: the metadata may be outdated"), "{errors}");
 }
 
@@ -62,9 +60,6 @@ fn commands_use_another_node_if_the_controller_lacks_their_listener() {
     nodes.start_all();
     // Each node lists only itself, and two of them are not the controller.
     for node in nodes.ids() {
-        let mut command = std::process::Command::new(PROGRAM);
-        command.args(["cluster", "rebalance", "--bootstrap", &nodes.address(node, 0).to_string()]);
-        let output = command.output().expect("it runs");
-        assert!(output.status.success(), "node {node}: {}", String::from_utf8_lossy(&output.stderr));
+        program().args(["cluster", "rebalance", "--bootstrap", &nodes.address(node, 0).to_string()]).run().ok();
     }
 }

@@ -2,6 +2,10 @@
 
 #![allow(dead_code, reason = "each test uses a part")]
 
+mod ran;
+
+pub use ran::{Ran, Run};
+
 use chronik_kit::broker::Process;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -12,6 +16,25 @@ use std::time::{Duration, Instant};
 /// No response takes this long, unless the test fails.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
+pub const PROGRAM: &str = env!("CARGO_BIN_EXE_chronik");
+
+pub fn program() -> Command {
+    Command::new(PROGRAM)
+}
+
+/// The executable with these arguments, in this directory and without variables.
+pub fn bare<'a>(dir: &Path, arguments: impl IntoIterator<Item = &'a str>) -> Command {
+    let mut command = program();
+    command.args(arguments).current_dir(dir).env_clear();
+    command
+}
+
+/// Runs a command line with only these variables. The arguments are separated by spaces.
+#[track_caller]
+pub fn run(dir: &Path, variables: &[(&str, &str)], line: &str) -> Ran {
+    bare(dir, line.split(' ')).envs(variables.iter().copied()).run().text()
+}
+
 pub struct Broker {
     process: Process,
     pub address: SocketAddr,
@@ -19,7 +42,7 @@ pub struct Broker {
 
 impl Broker {
     pub fn start(dir: &Path, settings: &[&str]) -> Self {
-        Self::start_by(Command::new(env!("CARGO_BIN_EXE_chronik")), dir, settings)
+        Self::start_by(program(), dir, settings)
     }
 
     /// Like [`Self::start`], with the executable of [`optimised`].
@@ -29,7 +52,7 @@ impl Broker {
 
     /// Like [`Self::start`], with this configuration file.
     pub fn start_with_file(dir: &Path, settings: &[&str], file: &str) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.env("CHRONIK_CONFIG", file);
         Self::start_by(command, dir, settings)
     }
@@ -37,13 +60,13 @@ impl Broker {
     /// Like [`Self::start`], with a limit on file descriptors.
     pub fn start_with_descriptors(dir: &Path, settings: &[&str], descriptors: u32) -> Self {
         let mut command = Command::new("sh");
-        command.args(["-c", &format!("ulimit -n {descriptors} && exec \"$0\" \"$@\""), env!("CARGO_BIN_EXE_chronik")]);
+        command.args(["-c", &format!("ulimit -n {descriptors} && exec \"$0\" \"$@\""), PROGRAM]);
         Self::start_by(command, dir, settings)
     }
 
     /// Like [`Self::start`], with the first user in this verifier file.
     pub fn start_with_first_user(dir: &Path, settings: &[&str], verifier: &str) -> Self {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         command.args(["--first-user", verifier]);
         Self::start_by(command, dir, settings)
     }
@@ -52,7 +75,7 @@ impl Broker {
     pub fn start_in_group(dir: &Path, settings: &[&str], processes: &Path) -> Self {
         let mut command = Command::new("sh");
         let script = format!("echo $$ > '{}' && exec \"$0\" \"$@\"", processes.display());
-        command.args(["-c", &script, env!("CARGO_BIN_EXE_chronik")]);
+        command.args(["-c", &script, PROGRAM]);
         Self::start_by(command, dir, settings)
     }
 
@@ -144,7 +167,7 @@ impl Connection {
 
 /// The executable for long tests: the full run names the optimised one in `CHRONIK_BIN`.
 pub fn optimised() -> std::path::PathBuf {
-    std::env::var_os("CHRONIK_BIN").unwrap_or_else(|| env!("CARGO_BIN_EXE_chronik").into()).into()
+    std::env::var_os("CHRONIK_BIN").unwrap_or_else(|| PROGRAM.into()).into()
 }
 
 pub fn header(key: i16, version: i16) -> Vec<u8> {

@@ -3,6 +3,7 @@
 use super::model::TIERED;
 use super::requests::{EARLIEST_LOCAL, LATEST, Producer};
 use super::site::{Site, ensure, files, until};
+use crate::executable::Ran;
 use chronik_kit::wait::Wait;
 use chronik_proto_kafka::api::elect_leaders::ElectLeadersRequest;
 use serde_json::Value;
@@ -58,7 +59,7 @@ fn with_missed_trim() -> Site {
     let mut site = with_last_copy_away();
     site.start(&[3], &[]);
     until(|| {
-        let (_, out, err) = site.try_run("remote status");
+        let Ran { out, err, .. } = site.try_run("remote status");
         let said = out + &err;
         ensure(said.contains("node 3, trim-missed") && said.contains("kafka-leader-election.sh"), || said)
     });
@@ -67,7 +68,7 @@ fn with_missed_trim() -> Site {
 
 fn until_quarantine_is_reported(site: &Site) {
     until(|| {
-        let (_, out, err) = site.try_run("cluster status");
+        let Ran { out, err, .. } = site.try_run("cluster status");
         let said = out + &err;
         ensure(said.contains("data-3/logs/") && said.contains("chronik log discard"), || said)
     });
@@ -106,5 +107,5 @@ fn a_follower_that_was_away_keeps_the_last_copy_and_uploads_it_when_it_leads() {
     until(|| ensure(site.offset(target, EARLIEST_LOCAL) == 3, || "not trimmed".into()));
     assert_eq!(site.read(target, 3).len(), 3);
     let soon = Wait::at_most(Duration::from_secs(45)).pause_ms(200);
-    soon.until("the status has no failure", || site.try_run("remote status t").0 == Some(0));
+    soon.until("the status has no failure", || site.try_run("remote status t").is_ok());
 }

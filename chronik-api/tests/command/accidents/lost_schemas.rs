@@ -4,6 +4,7 @@
 use super::schemas::text;
 use super::site::{Site, ensure, files, until};
 use crate::broker::unpack;
+use crate::executable::Run;
 use chronik_core::ids::TopicId;
 use chronik_core::metadata::schema_ids::{SCHEMA_IDS_SKIPPED, SCHEMA_IDS_SKIPPED_MAX};
 use chronik_core::names::SCHEMAS;
@@ -219,7 +220,7 @@ fn an_older_disk_skips_ids_when_it_adopts_the_store() {
     site.lose_disk(1);
     fs::rename(site.path("old"), site.path("data-1")).expect("moved");
     site.start(&[1], &[]);
-    until(|| ensure(site.try_run("remote status").2.contains("an older copy"), || "the store is not refused".into()));
+    until(|| ensure(site.try_run("remote status").err.contains("an older copy"), || "the store is not refused".into()));
     site.admin("remote adopt --old-cluster-is-gone --config 1.toml");
     assert_eq!([1, 2].map(|id| site.schema("a", id)), [Some(text("kept")), None]);
     assert!(site.register("a", "new") > SKIPPED + 1);
@@ -234,8 +235,7 @@ fn a_bundle_has_no_text_of_a_schema() {
         assert_eq!(site.registry_at(1, "POST /subjects/a/versions", Some(json!({ "schema": schema }))).0, status);
     }
     site.admin("cluster bundle all.tar.gz");
-    let all = Command::new("tar").arg("-xzOf").arg(site.path("all.tar.gz")).output().expect("tar runs").stdout;
-    let all = String::from_utf8_lossy(&all);
+    let all = Command::new("tar").arg("-xzOf").arg(site.path("all.tar.gz")).run().out;
     assert!(all.contains(SCHEMAS));
     assert_eq!(all.lines().find(|line| line.contains("planted")), None);
 }

@@ -2,6 +2,7 @@
 
 use super::site::{Site, TIMEOUT, ensure, until};
 use crate::broker::{NAMED_FETCH, NAMED_PRODUCE, now_ms};
+use crate::executable::Ran;
 use chronik_core::batch::{Batch, Builder, EndMarker, RecordOut, Records};
 use chronik_core::ids::ProducerId;
 use chronik_core::time::Timestamp;
@@ -161,7 +162,7 @@ impl Site {
     /// Waits until the sealed segments of a partition are uploaded. It must have no open transaction.
     pub fn until_uploaded(&self, (topic, partition): TopicPartition<'_>) {
         until(|| {
-            let (_, printed, why) = self.try_run(&format!("remote status {topic} --json"));
+            let Ran { out: printed, err: why, .. } = self.try_run(&format!("remote status {topic} --json"));
             let status: Value = serde_json::from_str(&printed).map_err(|_| why)?;
             let is_done = |it: &Value| it["partition"] == partition && it["lag_bytes"] == 0;
             ensure(status["partitions"].as_array().into_iter().flatten().any(is_done), || printed)

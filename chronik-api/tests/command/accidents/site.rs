@@ -1,6 +1,6 @@
 //! A single broker that can grow to three nodes, with its object store and its backups in one directory.
 
-use crate::executable::optimised;
+use crate::executable::{Ran, Run, optimised};
 use chronik_kit::broker::{Process, read_log};
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
@@ -194,18 +194,13 @@ transactions = {{ state_partitions = 1 }}
         command
     }
 
-    /// Returns the exit code of a command, its standard output, and its standard error.
-    pub fn try_run(&self, line: &str) -> (Option<i32>, String, String) {
-        let output = self.command_of(line).output().expect("it runs");
-        let text = |bytes| String::from_utf8(bytes).expect("text");
-        (output.status.code(), text(output.stdout), text(output.stderr))
+    pub fn try_run(&self, line: &str) -> Ran {
+        self.command_of(line).run().text()
     }
 
     #[track_caller]
     pub fn run(&self, line: &str) -> String {
-        let (code, printed, why) = self.try_run(line);
-        assert_eq!(code, Some(0), "{line}: {printed}{why}");
-        printed
+        self.try_run(line).ok().out
     }
 
     /// Runs a command that is a client of the brokers.
@@ -217,9 +212,7 @@ transactions = {{ state_partitions = 1 }}
     /// Runs a command that must fail with these words, and returns all that it has said about it.
     #[track_caller]
     pub fn refused(&self, line: &str, words: &str) -> String {
-        let (code, printed, why) = self.try_run(line);
-        assert!(code == Some(1) && why.contains(words), "{line}: {code:?}: {printed}{why}");
-        why
+        self.try_run(line).exits(1).fails_with(words).err
     }
 
     /// Waits until all nodes have their votes.

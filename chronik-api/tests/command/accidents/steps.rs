@@ -5,6 +5,7 @@ use super::model::{KINDS, Kind, Model, Partition, TIERED, Topic, table};
 use super::requests::{EARLIEST, EARLIEST_LOCAL, LATEST, LATEST_TIERED, Producer, TopicPartition};
 use super::schemas::Author;
 use super::site::{PLUGIN, Site, ensure, files, until};
+use crate::executable::Ran;
 use chronik_base::rng::Rng;
 use chronik_core::ids::{LogId, TopicId};
 use chronik_core::partition::mirrored::State;
@@ -394,7 +395,8 @@ impl Sequence {
         self.site.store.push('+');
         self.site.start(&nodes, &[]);
         until(|| {
-            let (code, _, why) = self.site.try_run(&format!("remote adopt --allow-loss --config {}.toml", nodes[0]));
+            let Ran { code, err: why, .. } =
+                self.site.try_run(&format!("remote adopt --allow-loss --config {}.toml", nodes[0]));
             ensure(code == Some(0), || why)
         });
         Some(format!("lose the store: {:?}", self.give_up_uploads(targets)))
@@ -430,7 +432,7 @@ impl Sequence {
             starts.push((target, start));
         }
         until(|| {
-            let (code, printed, why) =
+            let Ran { code, out: printed, err: why, .. } =
                 self.site.try_run(&format!("remote verify --config {}.toml", self.site.nodes()[0]));
             ensure(code == Some(0), || printed + &why)
         });

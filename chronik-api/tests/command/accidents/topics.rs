@@ -4,6 +4,7 @@
 use super::requests::{EARLIEST, LATEST, Producer, TopicPartition};
 use super::site::{Site, ensure, files, until};
 use crate::broker::unpack;
+use crate::executable::Ran;
 use chronik_core::batch::{Builder, RecordOut};
 use chronik_core::time::Timestamp;
 use chronik_kit::broker::Process;
@@ -194,7 +195,7 @@ fn clients_wait_for_an_interrupted_restore_which_only_the_same_command_continues
         "backup restore-topic backup t --as copy --no-retention",
         "with other options: `t --as copy --state 1`",
     );
-    let (code, printed, warned) = site.try_run("backup create other --timeout 60");
+    let Ran { code, out: printed, err: warned, .. } = site.try_run("backup create other --timeout 60");
     assert!(code == Some(0) && printed.contains("1 topic,"), "the backup of the cluster goes on without it: {warned}");
     assert!(warned.contains("their restore is not complete: copy."), "{warned}");
 
@@ -316,7 +317,7 @@ fn a_partial_backup_keeps_its_selection_and_has_no_credentials() {
     site.refused("backup restore-topic backup private-topic --as copy", "it was created with only orders-*, t");
     site.admin("backup create emptied --topic orders-2");
     site.admin("topic delete orders-2 --now");
-    let (code, _, warned) = site.try_run("backup create emptied --timeout 60");
+    let Ran { code, err: warned, .. } = site.try_run("backup create emptied --timeout 60");
     assert!(code == Some(0) && warned.contains("(orders-2) matches no topic"), "{warned}");
     let has = |directory: &str, word: &str| {
         let contents = files(&site.path(directory)).into_iter().map(|path| fs::read(path).expect("read"));
@@ -378,7 +379,7 @@ fn the_waiting_jobs_of_a_queue_are_delivered_after_a_restore_from_the_store() {
     // As in the store of an earlier release.
     site.kill(1);
     shares(&site).into_iter().for_each(|path| fs::remove_file(path).expect("removed"));
-    let (code, printed, progress) =
+    let Ran { code, out: printed, err: progress, .. } =
         site.try_run("remote restore --read-only --config 1.toml --set node.data_dir=drill");
     assert!(code == Some(0) && printed.contains("may lack the progress of some share groups"), "{printed}{progress}");
     assert!(progress.contains("1 of 1 partition found in the store"), "{progress}");

@@ -4,7 +4,7 @@
 use super::client::Client;
 use super::volume::{FileSystem, Volume};
 use super::{FOLDER, SMALL_BYTES, Setup, Trial, WAIT};
-use crate::executable::{Broker, optimised};
+use crate::executable::{Broker, Run, optimised};
 use chronik_base::rng::Rng;
 use chronik_kit::ports::free_port;
 use std::env;
@@ -49,9 +49,7 @@ fn start(trial: &Trial, program: &Path) -> Broker {
 fn in_logs(trial: &Trial, script: &str) -> Vec<u8> {
     let mut command = trial.volume.command("sh");
     command.arg("-c").arg(format!(r#"cd "$0/logs" && {script}"#)).arg(trial.data_dir());
-    let output = command.output().expect("it runs");
-    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
-    output.stdout
+    command.run().ok().bytes
 }
 
 /// The largest of the batches that follow each other from the beginning of a journal file.

@@ -1,6 +1,7 @@
 //! Subvolumes of Btrfs have device numbers of their own, but fill and fail together.
 
 use super::volume::{FileSystem, Volume};
+use crate::executable::{PROGRAM, Run};
 
 #[test]
 #[ignore = "needs root, and tools for the file systems"]
@@ -10,9 +11,8 @@ fn subvolumes_are_one_file_system() {
     for path in [&first, &second] {
         assert!(volume.command("btrfs").args(["subvolume", "create", path]).status().expect("it runs").success());
     }
-    let mut check = volume.command(env!("CARGO_BIN_EXE_chronik"));
+    let mut check = volume.command(PROGRAM);
     check.args(["config", "check", "--json", &format!("--set=node.data_dir={first}")]);
-    let output = check.arg(format!("--set=storage.disks={first},{second}")).output().expect("it runs");
-    let said = String::from_utf8_lossy(&output.stdout);
+    let said = check.arg(format!("--set=storage.disks={first},{second}")).run().out;
     assert!(said.contains(&format!("has {second}, which is on the same file system as {first}")), "{said}");
 }

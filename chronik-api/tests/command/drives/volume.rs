@@ -5,6 +5,7 @@
 
 use super::drive::{DRIVE_BYTES, Drive};
 use super::{WAIT, fuse};
+use crate::executable::Run;
 use chronik_kit::broker::Process;
 use std::ffi::OsStr;
 use std::fs::{self, File};
@@ -32,11 +33,6 @@ pub struct Volume {
     home: TempDir,
 }
 
-fn run(command: &mut Command) {
-    let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
-    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-}
-
 impl Volume {
     pub fn new(kind: FileSystem) -> Self {
         Self::in_namespace(kind, Command::new("unshare"))
@@ -57,7 +53,7 @@ impl Volume {
             FileSystem::Xfs => &["mkfs.xfs"],
             FileSystem::Btrfs => &["mkfs.btrfs"],
         };
-        run(Command::new(mkfs[0]).args(&mkfs[1..]).arg(at("image")));
+        Command::new(mkfs[0]).args(&mkfs[1..]).arg(at("image")).run().ok();
         fs::write(at("drive"), "").expect("a file");
         fs::create_dir(at("mounted")).and_then(|()| fs::create_dir(at("bound"))).expect("two directories");
 
@@ -71,7 +67,13 @@ impl Volume {
         let served = device.try_clone().expect("a descriptor");
         std::thread::spawn(move || fuse::serve(&served, &drive));
         let options = "-ofd=0,rootmode=100000,user_id=0,group_id=0,allow_other";
-        run(volume.command("mount").args(["-i", "-tfuse", options, "drive"]).arg(volume.at("drive")).stdin(device));
+        volume
+            .command("mount")
+            .args(["-i", "-tfuse", options, "drive"])
+            .arg(volume.at("drive"))
+            .stdin(device)
+            .run()
+            .ok();
         volume.mount();
         volume
     }
@@ -105,7 +107,7 @@ impl Volume {
     }
 
     fn mount(&mut self) {
-        run(self.command("mount").arg("-oloop").args([self.at("drive"), self.at("mounted")]));
+        self.command("mount").arg("-oloop").args([self.at("drive"), self.at("mounted")]).run().ok();
         if self.kind == FileSystem::Fuse {
             let mut bindfs = self.command("bindfs");
             bindfs.args(["-f", "--multithreaded"]).args([self.at("mounted"), self.root()]);
@@ -119,10 +121,10 @@ impl Volume {
     /// Mounts what the drive has after a power cut. No process may use the volume.
     pub fn restart(&mut self) {
         if let Some(bindfs) = self.bindfs.take() {
-            run(self.command("umount").arg(self.root()));
+            self.command("umount").arg(self.root()).run().ok();
             bindfs.kill();
         }
-        run(self.command("umount").arg(self.at("mounted")));
+        self.command("umount").arg(self.at("mounted")).run().ok();
         self.drive().restore_power();
         self.mount();
     }

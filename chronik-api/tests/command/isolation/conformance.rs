@@ -1,6 +1,7 @@
 //! Runs the conformance suite of storage engines through the process of a plug-in.
 
-use super::nodes::{PROGRAM, segment_plugin};
+use super::nodes::segment_plugin;
+use crate::executable::PROGRAM;
 use chronik_api::config::{Config, ConfiguredPlugin, Engine, PluginOptions};
 use chronik_conformance::wal::Directory;
 use chronik_node::supervisor::{IsolatedEngine, Launch, Setup};

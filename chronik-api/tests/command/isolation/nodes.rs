@@ -1,7 +1,7 @@
 //! Broker processes with the plug-in `cold`, and a writer that tracks which records were acknowledged.
 
 use crate::broker::{Client, batch, sealed};
-use crate::executable::TIMEOUT;
+use crate::executable::{Run, TIMEOUT, program};
 use chronik_kit::broker::{Process, is_ready, read_log};
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
@@ -9,14 +9,12 @@ use chronik_proto_kafka::api::metadata::{MetadataRequest, MetadataResponsePartit
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-pub const PROGRAM: &str = env!("CARGO_BIN_EXE_chronik");
 pub const ISOLATED: &str = "isolation = 'process'";
 
 pub fn segment_plugin() -> PathBuf {
@@ -118,7 +116,7 @@ impl Nodes {
     }
 
     pub fn start_without_bootstrap(&mut self, node: usize, flags: &[&str]) {
-        let mut command = Command::new(PROGRAM);
+        let mut command = program();
         command.current_dir(self.path(node, "")).args(["serve", "--config", "chronik.toml"]).args(flags);
         command.envs(self.environment.clone());
         let process = Process::spawn_with_log(&mut command, &self.path(node, "log")).expect("it starts");
@@ -171,7 +169,7 @@ impl Nodes {
 
     /// A command for this cluster.
     pub fn command(&self, words: &str) -> Command {
-        let mut command = Command::new(PROGRAM);
+        let mut command = program();
         command.args(words.split(' ')).args(["--timeout", "60", "--bootstrap", &self.address(1, 0).to_string()]);
         command.envs(self.environment.clone());
         command
@@ -179,13 +177,8 @@ impl Nodes {
 
     /// Returns the output of a command, or its errors.
     pub fn try_run(&self, words: &str, input: &str) -> Result<String, String> {
-        let mut command = self.command(words);
-        let mut child =
-            command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it runs");
-        child.stdin.take().expect("piped").write_all(input.as_bytes()).expect("it reads");
-        let output = child.wait_with_output().expect("it ends");
-        let [out, errors] = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        if output.status.success() { Ok(out) } else { Err(errors) }
+        let ran = self.command(words).pipe(input);
+        if ran.is_ok() { Ok(ran.out) } else { Err(ran.err) }
     }
 
     pub fn records(&self, topic: &str) -> String {

@@ -1,7 +1,7 @@
 //! A reload of the configuration adds and upgrades isolated plug-ins.
 
 use super::nodes::{ISOLATED, Nodes};
-use crate::executable::TIMEOUT;
+use crate::executable::{Run, TIMEOUT, program};
 use rustix::process::Signal;
 use std::fs;
 
@@ -62,8 +62,7 @@ fn a_bundle_lacks_the_secrets_of_all_reloads() {
     }
     let archive = nodes.path(1, "bundle.tar.gz");
     nodes.run(&format!("cluster bundle {}", archive.display()), "");
-    let files = std::process::Command::new("tar").arg("-xzOf").arg(archive).output().expect("tar runs");
-    let text = String::from_utf8_lossy(&files.stdout);
+    let text = std::process::Command::new("tar").arg("-xzOf").arg(archive).run().out;
     assert!(text.contains("invalid options: (hidden)") && !text.contains("planted"), "{text}");
 }
 
@@ -140,11 +139,11 @@ fn a_version_that_cannot_open_existing_logs_fails_the_check_and_the_upgrade() {
     nodes.run("produce p", "kept\n");
     let earlier = nodes.path(1, "../cold.so");
     let passes = |defines: &[&str]| {
-        let mut check = std::process::Command::new(super::nodes::PROGRAM);
+        let mut check = program();
         check
             .args(["plugin", "check", "--no-bench", "--rule", "u01", "--from"])
             .args([&earlier, &super::nodes::compile(&nodes.path(1, ""), "later.so", defines)]);
-        check.env("QUIET", "1").output().expect("it runs").status.success()
+        check.env("QUIET", "1").run().is_ok()
     };
     assert!(passes(&["-DVERSION=2"]) && !passes(&["-DVERSION=2", "-DOPENS_ONLY_NEW"]));
     nodes.configure("", Some((&nodes.path(1, "later.so"), ISOLATED)));

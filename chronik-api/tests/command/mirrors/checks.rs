@@ -9,9 +9,7 @@ use serde_json::json;
 /// Runs the command without a cluster of its own.
 fn check(source: &Side, words: &str) -> Ran {
     let line = format!("mirror check --from {} --timeout 60 {words}", source.address);
-    let output = source.command(line.trim_end()).env_remove("CHRONIK_BOOTSTRAP").output().expect("it runs");
-    let text = |bytes| String::from_utf8(bytes).expect("text");
-    Ran { code: output.status.code(), out: text(output.stdout), errors: text(output.stderr) }
+    source.command(line.trim_end()).env_remove("CHRONIK_BOOTSTRAP").run().text()
 }
 
 /// The names of the finding whose text has this part.
@@ -61,7 +59,7 @@ fn missing_rights_are_problems_or_unknown_and_never_fine() {
         source.run(&format!("topic create {topic}")).ok();
     }
     source.run("acl add --principal * --operation describe --operation describe-configs --topic unreadable").ok();
-    let report = check(&source, "--json").ends(3, "").json();
+    let report = check(&source, "--json").exits(3).json();
     let steps = |report: &Value, at: usize| json!(["copy", "lock", "way_back"].map(|step| &report["topics"][at][step]));
     assert_eq!([steps(&report, 0), steps(&report, 1)], [json!([true, true, true]), json!([false, true, false])]);
     assert_eq!(names(&report, "problems", "lacks the right READ"), &json!(["unreadable"]));

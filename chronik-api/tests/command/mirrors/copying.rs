@@ -299,10 +299,7 @@ fn a_wrong_source_and_a_topic_with_own_records_are_refused() {
     run(format!("--from SSL://{}", pair.source.address)).ends(2, "--source-config");
     let closed_port = chronik_kit::ports::free_port().expect("a free port");
     run(format!("--from 127.0.0.1:{closed_port}")).ends(1, "Check --from");
-    let with_profiles = |line: &str| {
-        let output = pair.target.command(line).env("HOME", pair.target.home.path()).output().expect("it runs");
-        String::from_utf8(output.stderr).expect("text")
-    };
+    let with_profiles = |line: &str| pair.target.command(line).env("HOME", pair.target.home.path()).run().text().err;
     with_profiles(&format!("profile create old -b 127.0.0.1:{closed_port}"));
     let errors = with_profiles("mirror check --from-profile old");
     assert!(errors.contains("login of profile old"), "{errors}");

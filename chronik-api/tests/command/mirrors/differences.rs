@@ -9,7 +9,7 @@ const PLAN: &str = "switch t --producers-are-stopped --dry-run";
 /// Runs the commands in a message that remove rules, in their order.
 fn remove_rules(side: &Side, ran: &Ran) {
     let commands =
-        ran.errors.split('`').filter_map(|it| it.strip_prefix("chronik ")).filter(|it| it.starts_with("acl remove"));
+        ran.err.split('`').filter_map(|it| it.strip_prefix("chronik ")).filter(|it| it.starts_with("acl remove"));
     for (at, command) in commands.enumerate() {
         assert_eq!(command.contains("--deny"), at == 0, "{ran:?}");
         side.run(&command.replace('\'', "")).ok();
@@ -44,7 +44,7 @@ fn all_commands_name_records_that_the_source_has_restored() {
     pair.mirror("verify").ends(3, named);
     pair.mirror("status").ends(0, named);
     let plan = pair.target.run("mirror failover t --dry-run").ends(0, named);
-    assert!(!plan.errors.contains("topic delete"), "{plan:?}");
+    assert!(!plan.err.contains("topic delete"), "{plan:?}");
     pair.mirror(SWITCH).ends(1, named);
     pair.mirror(&format!("{PLAN} --allow-missing-records")).ends(0, named);
     pair.target.run("topic delete t").ok();
@@ -70,7 +70,7 @@ fn the_plan_of_a_switch_names_groups_that_would_skip_records_and_limits_of_broke
         .mirror(PLAN)
         .ends(0, "Group slow has not read the offsets from 1 up to about 3")
         .ends(0, "Group tried has offset 5");
-    assert!(!plan.errors.contains("fast"), "{plan:?}");
+    assert!(!plan.err.contains("fast"), "{plan:?}");
     plan.ends(0, "set transactions.max_timeout_ms");
     pair.target.run("topic configure t retention.bytes=1").ok();
     pair.target.run("mirror failover t --dry-run").ends(0, "Group fast has not read");
@@ -224,7 +224,7 @@ fn the_lock_of_another_mirror_is_named() {
     pair.copy("t");
     pair.source.run_all(&["acl add --principal * -o all --topic t", "acl add --principal * -o write --topic t --deny"]);
     let refused = pair.mirror("switch t --dry-run").ends(1, "the lock of another mirror").ends(1, "chronik acl remove");
-    assert!(!refused.errors.contains("--one-way"), "{refused:?}");
+    assert!(!refused.err.contains("--one-way"), "{refused:?}");
 }
 
 #[test]

@@ -190,7 +190,7 @@ async fn members_of_the_new_protocols_take_over_a_copied_group_with_its_offsets(
 
     // Their members now decide the offsets.
     ["consumers", "streams"].iter().for_each(|group| pair.source.commit(group, 4, ""));
-    assert!(!pair.copy("t").errors.contains("not copied"));
+    assert!(!pair.copy("t").err.contains("not copied"));
     for (group, kind) in [("consumers", "consumer"), ("streams", "streams")] {
         assert_eq!(groups::find(&mut pair.target.client(), group).expect("described").kind, kind);
         assert_eq!(pair.target.committed(group), Some((2, -1, "state".into())));
@@ -379,5 +379,5 @@ fn a_dead_letter_topic_that_is_not_mirrored_is_named() {
     pair.source.run("topic create dlq.w -c errors.deadletterqueue.group.enable=true").ok();
     pair.source.run("group configure w errors.deadletterqueue.topic.name=dlq.w").ok();
     pair.copy("t").ends(0, "the dead-letter topic dlq.w of group w does not exist");
-    assert!(!pair.copy("t dlq.w").errors.contains("dead-letter"));
+    assert!(!pair.copy("t dlq.w").err.contains("dead-letter"));
 }

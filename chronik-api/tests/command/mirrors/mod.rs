@@ -12,7 +12,7 @@ mod status;
 mod switching;
 
 use crate::broker::{Client, Running};
-use crate::executable::TIMEOUT;
+use crate::executable::{Ran, Run, TIMEOUT, bare, program};
 use bytes::Bytes;
 use chronik_client::fetcher::{Fetcher, Position, batches};
 use chronik_client::leaders::Led;
@@ -43,34 +43,6 @@ fn until<T>(what: &str, found: impl FnMut() -> Option<T>) -> T {
     Wait::at_most(TIMEOUT).until(what, found)
 }
 
-/// A command that has ended.
-#[derive(Debug)]
-struct Ran {
-    code: Option<i32>,
-    out: String,
-    errors: String,
-}
-
-impl Ran {
-    /// Checks the exit code, and a part of standard output or standard error.
-    #[track_caller]
-    fn ends(self, code: i32, part: &str) -> Self {
-        let has_part = self.out.contains(part) || self.errors.contains(part);
-        assert!(self.code == Some(code) && has_part, "expected {code} and {part:?}: {self:#?}");
-        self
-    }
-
-    #[track_caller]
-    fn ok(self) -> Self {
-        self.ends(0, "")
-    }
-
-    #[track_caller]
-    fn json(&self) -> Value {
-        serde_json::from_str(&self.out).unwrap_or_else(|why| panic!("{why}: {self:#?}"))
-    }
-}
-
 /// A broker in its own process. It keeps its address and its files when it is started again.
 struct Side {
     home: tempfile::TempDir,
@@ -91,7 +63,7 @@ impl Side {
     }
 
     fn serve(home: &Path, settings: &[String]) -> Process {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
+        let mut command = program();
         let argument = |it: &String| if it.starts_with("--") { it.clone() } else { format!("--set={it}") };
         command.arg("serve").args(settings.iter().map(argument));
         let log = home.join("broker.log");
@@ -111,16 +83,13 @@ impl Side {
 
     /// The command for this cluster. The arguments are separated by spaces.
     fn command(&self, line: &str) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
-        command.args(line.split(' ')).current_dir(self.home.path()).env_clear().stdin(Stdio::null());
-        command.env("CHRONIK_BOOTSTRAP", self.address.to_string());
+        let mut command = bare(self.home.path(), line.split(' '));
+        command.env("CHRONIK_BOOTSTRAP", self.address.to_string()).stdin(Stdio::null());
         command
     }
 
     fn run(&self, line: &str) -> Ran {
-        let output = self.command(line).output().expect("it runs");
-        let text = |bytes| String::from_utf8(bytes).expect("text");
-        Ran { code: output.status.code(), out: text(output.stdout), errors: text(output.stderr) }
+        self.command(line).run().text()
     }
 
     /// Runs a command in the background.

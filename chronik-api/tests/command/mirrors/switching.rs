@@ -128,7 +128,7 @@ async fn a_switch_waits_for_transactions_and_is_taken_back_or_repeated_after_a_c
     pair.mirror("switch t --wait 1s").ends(1, "open transactions of shop").ends(1, "take it back with --cancel");
     assert_eq!((pair.state(), pair.rules().len()), (State::Switching, 2));
     let refused = pair.target.run("topic delete t").ends(1, "deleting topic t");
-    assert!(!refused.errors.contains("The lock stays"), "{refused:?}");
+    assert!(!refused.err.contains("The lock stays"), "{refused:?}");
 
     let from = pair.source.address;
     let running = pair.target.spawn(&format!("mirror switch t --from {from} --timeout 60"));

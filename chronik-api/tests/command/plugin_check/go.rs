@@ -1,7 +1,7 @@
 //! An engine with Go's runtime: in the check, and in a broker that gets signals.
 
 use super::{UNCHECKED, check, scratch, source, with_verdict};
-use crate::executable::Broker;
+use crate::executable::{Broker, Run};
 use crate::shadows::run;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
@@ -17,15 +17,14 @@ fn build(directory: &Path) -> PathBuf {
     let includes =
         ["plugins/abi/include", "plugins/examples/plain-c"].map(|path| format!("-I{}", source(path).display()));
     // Go's cache does not notice changes of files that are included from other directories, so it is not kept.
-    let built = Command::new("go")
+    Command::new("go")
         .args(["build", "-buildvcs=false", "-buildmode=c-shared", "-o"])
         .arg(&library)
         .env("CGO_CFLAGS", format!("-O1 -w {}", includes.join(" ")))
         .env("GOCACHE", directory.join("cache"))
         .current_dir(source("plugins/check/tests/go"))
-        .output()
-        .expect("go runs");
-    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+        .run()
+        .ok();
     fs::set_permissions(&library, fs::Permissions::from_mode(0o755)).expect("it is ours");
     library
 }

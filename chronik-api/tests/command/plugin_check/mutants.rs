@@ -1,6 +1,7 @@
 //! Measures the check with the mutants in `plugins/check/mutants`. `plugins/check/README.md` describes their files.
 
 use super::{UNCHECKED, check, scratch, source, with_verdict};
+use crate::executable::Run;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -68,16 +69,15 @@ impl Mutant {
             fs::write(directory.join(file), text).expect("written");
         }
         let library = directory.join("mutant.so");
-        let compiled = Command::new("cc")
+        Command::new("cc")
             .args(["-std=c23", "-O1", "-w", "-fPIC", "-shared", "-fvisibility=hidden", "-pthread", "-I"])
             .arg(source("plugins/abi/include"))
             .args(files_in(directory, &["c"]))
             .args(self.libraries)
             .arg("-o")
             .arg(&library)
-            .output()
-            .expect("a C compiler named cc runs");
-        assert!(compiled.status.success(), "{}: {}", self.name, String::from_utf8_lossy(&compiled.stderr));
+            .run()
+            .ok();
         library
     }
 }

@@ -2,6 +2,7 @@
 
 use super::disks::{column, parsed, with_configuration};
 use super::*;
+use crate::executable::Run;
 use serde_json::json;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -36,10 +37,6 @@ fn single_with_disk() -> Nodes {
 
 fn rename(nodes: &Nodes, from: &str, to: &str) {
     fs::rename(nodes.path(1, from), nodes.path(1, to)).expect("moved");
-}
-
-fn succeeds(command: &mut Command) {
-    assert!(command.status().expect("it runs").success(), "{command:?}");
 }
 
 /// The files below a directory, with their content.
@@ -220,7 +217,7 @@ fn a_single_broker_does_not_start_anew_beside_its_disks() {
 #[test]
 fn an_older_data_directory_is_refused_until_it_is_accepted_and_then_takes_records() {
     let mut nodes = single_with_disk();
-    succeeds(Command::new("cp").arg("-R").args(["data", "snapshot"].map(|name| nodes.path(1, name))));
+    Command::new("cp").arg("-R").args(["data", "snapshot"].map(|name| nodes.path(1, name))).run().ok();
     for record in ["1\n", "2\n", "3\n"] {
         nodes.start_first();
         nodes.run("produce t", record);
@@ -248,7 +245,7 @@ fn an_older_data_directory_is_refused_until_it_is_accepted_and_then_takes_record
 #[test]
 fn starts_without_the_disk_do_not_make_newer_logs_count_as_deleted() {
     let mut nodes = single_with_disk();
-    succeeds(Command::new("cp").arg("-R").args(["data", "snapshot"].map(|name| nodes.path(1, name))));
+    Command::new("cp").arg("-R").args(["data", "snapshot"].map(|name| nodes.path(1, name))).run().ok();
     nodes.start_first();
     nodes.run("produce later", "1\n");
     nodes.stop(1);

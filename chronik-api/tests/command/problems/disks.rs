@@ -1,7 +1,7 @@
 //! A node with two disks besides its data directory, and the commands for them. The disks are plain directories.
 
 use super::*;
-use crate::isolation::nodes::PROGRAM;
+use crate::executable::{Run, program};
 use serde_json::json;
 use std::process::Command;
 
@@ -40,9 +40,9 @@ fn unmount(nodes: &Nodes, disk: &str) {
 
 /// The JSON of a command that reads the configuration of node 1.
 pub(super) fn with_configuration(nodes: &Nodes, words: [&str; 2]) -> Value {
-    let mut command = Command::new(PROGRAM);
+    let mut command = program();
     command.current_dir(nodes.path(1, "")).args(words).args(["--config", "chronik.toml", "--json"]);
-    parsed(&String::from_utf8_lossy(&command.output().expect("it runs").stdout))
+    parsed(&command.run().out)
 }
 
 #[test]
@@ -153,8 +153,8 @@ fn a_bundle_names_the_disks() {
     nodes.run(&format!("cluster bundle {}", archive.display()), "");
     for file in ["configuration.toml", "status.json", "metrics.txt"] {
         let unpacked =
-            Command::new("tar").arg("-xzOf").arg(&archive).arg(format!("chronik-bundle/node-1/{file}")).output();
-        assert!(String::from_utf8_lossy(&unpacked.expect("tar runs").stdout).contains(&disk), "{file}");
+            Command::new("tar").arg("-xzOf").arg(&archive).arg(format!("chronik-bundle/node-1/{file}")).run();
+        assert!(unpacked.out.contains(&disk), "{file}");
     }
 }
 

@@ -3,7 +3,7 @@
 
 use super::disks::{column, parsed};
 use super::*;
-use crate::isolation::nodes::PROGRAM;
+use crate::executable::{Run, program};
 use crate::repairs::{find, spoil};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -52,10 +52,8 @@ fn copy(from: &Path, to: &Path) {
 
 /// Standard output and standard error of a command that succeeds.
 pub(super) fn outputs(mut command: Command) -> [String; 2] {
-    let output = command.output().expect("it runs");
-    let texts = [output.stdout, output.stderr].map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-    assert!(output.status.success(), "{command:?}: {texts:?}");
-    texts
+    let ran = command.run().ok();
+    [ran.out, ran.err]
 }
 
 #[test]
@@ -119,7 +117,7 @@ fn each_command_that_accepts_a_loss_prints_it_first_and_has_a_dry_run() {
 
     nodes.ids().for_each(|node| nodes.stop(node));
     let recover = |options: &[&str]| {
-        let mut command = Command::new(PROGRAM);
+        let mut command = program();
         command.current_dir(nodes.path(1, "")).args(["cluster", "recover", "--config", "chronik.toml", "--json"]);
         command.args(options);
         outputs(command)
@@ -176,7 +174,7 @@ fn records_that_a_returned_disk_lacks_are_named_until_a_scrub() {
 
     nodes.run("cluster scrub short --give-up --dry-run", "");
     nodes.stop(1);
-    let mut dry_run = Command::new(PROGRAM);
+    let mut dry_run = program();
     dry_run.current_dir(nodes.path(1, "")).args([
         "serve",
         "--config=chronik.toml",
@@ -233,7 +231,7 @@ fn a_disk_stays_needed_while_it_or_its_only_copy_is_missing() {
     let (log, away) = (folder(&b, "t"), nodes.path(1, "away"));
     fs::rename(&b, &away).expect("moved");
     let waits = format!("continues     not known: the replica on node 1 may wait for {b}\n  may be lost ");
-    let mut dry_run = Command::new(PROGRAM);
+    let mut dry_run = program();
     dry_run.current_dir(nodes.path(1, "")).args(["serve", "--config=chronik.toml", "--serve-copy=t", "--dry-run"]);
     let [_, errors] = outputs(dry_run);
     assert!(errors.contains(&waits), "{errors}");

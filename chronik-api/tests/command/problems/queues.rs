@@ -3,6 +3,7 @@
 use super::clients::run_its_command;
 use super::*;
 use crate::broker::{Client, batch, sealed, until};
+use crate::executable::Run;
 use chronik_kit::http::Request;
 use chronik_proto_kafka::Uuid;
 use chronik_proto_kafka::api::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -69,10 +70,10 @@ async fn jobs_that_retention_takes_are_counted_and_named_until_it_is_raised() {
     let mut nodes = Nodes::first_of_pair("");
     let jobs = queue(&nodes, "chronik.retry.backoff.ms=1h").await;
     nodes.client(1).await.work_on("w", jobs, 0, &[ACCEPT, RELEASE, RELEASE, ACCEPT, RELEASE]).await;
-    let warnings = || String::from_utf8(nodes.command("group describe w").output().expect("it runs").stderr);
-    assert_eq!(warnings().as_deref(), Ok(""));
+    let warnings = || nodes.command("group describe w").run().text().err;
+    assert_eq!(warnings(), "");
     nodes.run("topic configure jobs retention.ms=1", "");
-    assert!(warnings().is_ok_and(|text| text.contains("can wait for 4h until its last delivery")), "{:?}", warnings());
+    assert!(warnings().contains("can wait for 4h until its last delivery"), "{:?}", warnings());
     nodes.join(OTHER);
     let mut worker = nodes.client(1).await;
     let counted = r#"chronik_share_records_total{group="w",topic="jobs",event="deleted_before_retry"} 3"#;

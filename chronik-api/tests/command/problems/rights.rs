@@ -1,6 +1,7 @@
 //! What the defaults keep private, and rights that end.
 
 use super::*;
+use crate::executable::Run;
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
 use std::os::unix::fs::PermissionsExt;
@@ -144,9 +145,7 @@ fn an_open_store_is_named_until_it_is_closed_and_new_files_are_private() {
     nodes.run("produce t", "secret\n");
     nodes.shows(OTHER, Kind::FilesNotPrivate, "chmod o-rwx");
     let mut find = std::process::Command::new("find");
-    let open =
-        find.arg(nodes.path(1, "data")).args(["-perm", "-o+r", "-o", "-perm", "-o+x"]).output().expect("it runs");
-    assert_eq!(String::from_utf8_lossy(&open.stdout), "");
+    assert_eq!(find.arg(nodes.path(1, "data")).args(["-perm", "-o+r", "-o", "-perm", "-o+x"]).run().out, "");
     set_mode(&store, 0o750);
     nodes.ends(Kind::FilesNotPrivate);
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::broker::Client;
-use crate::isolation::nodes::PROGRAM;
+use crate::executable::{Run, program};
 use chronik_kit::authority::Authority;
 use chronik_kit::ports::free_port;
 use chronik_proto_kafka::Secret;
@@ -11,12 +11,10 @@ use chronik_proto_kafka::api::sasl_handshake::SaslHandshakeRequest;
 use futures_util::future::join_all;
 use rustix::process::Signal;
 use std::net::UdpSocket;
-use std::process::Command;
 
 /// Runs `chronik cluster certs` for a folder in the directory of node 1.
 fn certify(nodes: &Nodes, folder: &str, options: &[&str]) {
-    let output = Command::new(PROGRAM).args(["cluster", "certs"]).arg(nodes.path(1, folder)).args(options).output();
-    assert!(output.as_ref().is_ok_and(|output| output.status.success()), "{output:?}");
+    program().args(["cluster", "certs"]).arg(nodes.path(1, folder)).args(options).run().ok();
 }
 
 /// A [`Nodes::pair`] with TLS between the nodes. The certificates are in `certs`.
@@ -152,14 +150,13 @@ fn the_check_the_start_and_each_reload_warn_of_a_skipped_certificate() {
     ];
 
     let check = |client: &std::path::Path| {
-        let mut command = Command::new(PROGRAM);
+        let mut command = program();
         command.args(["config", "check", "--config"]).arg(nodes.path(1, "chronik.toml"));
-        let output = command.arg("--client-certificate").arg(client).output().expect("it runs");
-        (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+        command.arg("--client-certificate").arg(client).run()
     };
-    let (is_accepted, said) = check(&alice);
-    assert!(is_accepted && warnings.iter().all(|warning| said.contains(warning)), "{said}");
-    assert!(!check(&bob).0, "it stays untrusted");
+    let said = check(&alice).ok().all();
+    assert!(warnings.iter().all(|warning| said.contains(warning)), "{said}");
+    assert!(!check(&bob).is_ok(), "it stays untrusted");
 
     nodes.start_first();
     let counts = || warnings.each_ref().map(|it| read_log(&nodes.path(1, "log"), usize::MAX).matches(it).count());
@@ -192,11 +189,11 @@ fn skipped_authorities_of_the_store_and_of_a_provider_are_logged_only_at_the_sta
     let skipped = format!("{}, line {}: a certificate is skipped", ca.display(), pem.lines().count() + 1);
     let keys = ["kafka.listeners[1].sasl.oauthbearer.jwks_ca", "remote.ca"];
 
-    let mut check = Command::new(PROGRAM);
+    let mut check = program();
     check.args(["config", "check", "--json", "--config"]).arg(nodes.path(1, "chronik.toml"));
-    let output = check.output().expect("it runs");
-    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
-    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let ran = check.run().ok();
+    assert!(ran.err.is_empty(), "{ran:?}");
+    let report = ran.json();
     let warnings = Vec::from_iter(report["warnings"].as_array().expect("a list").iter().map(ToString::to_string));
     for key in keys {
         assert_eq!(warnings.iter().filter(|it| it.contains(key) && it.contains(&skipped)).count(), 1, "{report}");

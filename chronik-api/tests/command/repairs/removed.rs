@@ -2,7 +2,8 @@
 
 use super::{healthy, position_of, spoil};
 use crate::broker::{batch, sealed};
-use crate::isolation::nodes::{ISOLATED, Nodes, PROGRAM};
+use crate::executable::{PROGRAM, Run};
+use crate::isolation::nodes::{ISOLATED, Nodes};
 use chronik_core::problems::Kind;
 use serde_json::Value;
 use std::fs;
@@ -52,9 +53,7 @@ pub(super) async fn until_alone_in_sync(nodes: &Nodes, node: usize) {
 fn read_and_discard(problem: &str) {
     let mut outputs = Vec::new();
     for command in problem.split('`').filter_map(|part| part.strip_prefix("chronik ")) {
-        let output = Command::new("sh").args(["-c", &format!("\"$0\" {command}"), PROGRAM]).output().expect("it runs");
-        assert!(output.status.success(), "{output:?}");
-        outputs.push(String::from_utf8_lossy(&output.stdout).into_owned());
+        outputs.push(Command::new("sh").args(["-c", &format!("\"$0\" {command}"), PROGRAM]).run().ok().out);
     }
     assert!(outputs[0].contains("\"paid\"") && outputs[0].contains("\"sent\""), "{outputs:?}");
 }

@@ -1,8 +1,8 @@
 //! `chronik schema import|export`.
 
 use super::other::Other;
-use super::{Ran, SIZE, Site, chronik, order};
-use crate::executable::TIMEOUT;
+use super::{SIZE, Site, chronik, order};
+use crate::executable::{Run, TIMEOUT};
 use chronik_kit::broker::Process;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -51,9 +51,9 @@ fn a_copy_between_brokers_has_the_same_ids_guids_deletions_and_settings() {
             "--to" => source.run(&format!("schema export --to http://{} {more}", target.http)),
             _ => target.run(&format!("schema import --from-bootstrap {} {more}", source.broker.address)),
         };
-        assert_eq!(counts(&copy("--dry-run --json").json(0)), [6, 0, 0, 3]);
+        assert_eq!(counts(&copy("--dry-run --json").ok().json()), [6, 0, 0, 3]);
         assert_eq!(versions(&target), json!([]));
-        let report = copy("--json").json(0);
+        let report = copy("--json").ok().json();
         assert_eq!((counts(&report), &report["changed_guids"]), ([6, 0, 0, 3], &json!([])), "{way}");
         assert_eq!(versions(&target), versions(&source));
         for path in ["/config", "/config/:.x:", "/config/b-value"] {
@@ -61,7 +61,7 @@ fn a_copy_between_brokers_has_the_same_ids_guids_deletions_and_settings() {
         }
         let modes = ["/mode", "/mode/a-value", "/mode/z-size"].map(|path| target.get(path)["mode"].clone());
         assert_eq!(modes, [json!("READWRITE"), json!("READONLY"), Value::Null]);
-        assert_eq!(counts(&copy("--json").json(0)), [0, 6, 0, 0]);
+        assert_eq!(counts(&copy("--json").ok().json()), [0, 6, 0, 0]);
         match way {
             "--to" => assert!(report["warnings"].to_string().contains("the ids up to 5"), "{report}"),
             _ => assert_eq!(target.register("new", "\"bytes\""), 6, "no id of a removed schema"),
@@ -78,7 +78,7 @@ fn a_repeated_import_brings_new_versions_and_deletions() {
     source.run("schema delete a-value").ok();
     source.run("schema delete z-size").ok();
     source.register("c", "\"int\"");
-    assert_eq!(counts(&target.run(&format!("{import} --json")).json(0)), [1, 5, 2, 0]);
+    assert_eq!(counts(&target.run(&format!("{import} --json")).ok().json()), [1, 5, 2, 0]);
     assert_eq!(versions(&target), versions(&source));
 }
 
@@ -89,12 +89,13 @@ fn no_id_and_no_version_gets_a_second_content() {
     target.register("own", "\"string\"");
     let (import, before) = (format!("schema import --from {}", source.http), versions(&target));
     let refused = target.run(&import);
-    refused.ends(1, "version 1 of z-size is not copied: its id 2 has another content in the target");
-    refused.ends(1, "version 3 of a-value is not copied: it refers to version 1 of z-size");
+    refused
+        .ends(1, "version 1 of z-size is not copied: its id 2 has another content in the target")
+        .ends(1, "version 3 of a-value is not copied: it refers to version 1 of z-size");
     assert_eq!((versions(&target), &target.get("/mode/b-value")["mode"]), (before, &Value::Null));
 
     for copied in [1, 0] {
-        assert_eq!(target.run(&format!("{import} --partial --json")).json(0)["copied"], copied);
+        assert_eq!(target.run(&format!("{import} --partial --json")).ok().json()["copied"], copied);
     }
     let texts = ["/schemas/ids/2", "/schemas/ids/4", "/subjects/b-value/versions/latest"];
     assert_eq!(texts.map(|path| target.get(path)["schema"].clone()), ["\"string\"", "\"long\"", "\"int\""]);
@@ -109,7 +110,7 @@ fn no_id_and_no_version_gets_a_second_content() {
     );
     source.pipe("produce a --schema", r#"{"id":1,"size":"L"}"#).ok();
     let read = source.run(&format!("consume a -o beginning -e --decode --context old --registry {}", target.http));
-    assert_eq!(read.ok(), "{\"id\":1,\"size\":\"L\"}\n");
+    assert_eq!(read.ok().out, "{\"id\":1,\"size\":\"L\"}\n");
 }
 
 #[test]
@@ -168,7 +169,7 @@ fn the_topic_of_another_registry_is_imported() {
     ]);
     let (other, from) =
         (Site::start(), format!("schema import --from-topic _schemas --from-bootstrap {}", site.broker.address));
-    let problems = other.run(&format!("{from} --json")).json(1)["problems"].to_string();
+    let problems = other.run(&format!("{from} --json")).exits(1).json()["problems"].to_string();
     for part in
         ["offset 14 cannot be read", "offset 15 cannot be read", "soft is not copied: its id 13 has two contents"]
     {
@@ -190,7 +191,7 @@ fn schemas_go_to_another_product_and_come_back() {
     site.run("schema delete old").ok();
     site.run("schema delete y-size").ok();
     let export = format!("schema export --to {}", other.url);
-    let report = site.run(&format!("{export} --json")).json(0);
+    let report = site.run(&format!("{export} --json")).ok().json();
     assert_eq!((counts(&report), &report["problems"]), ([7, 0, 0, 2], &json!([])));
     let changed = json!({
         "subject": "z-size", "version": 1, "id": 2,
@@ -253,7 +254,7 @@ fn an_interrupted_copy_is_completed_by_the_next_and_leaves_no_mode() {
         assert_eq!(target.state().settings.len(), modes_left);
     }
     target.state().pause = Duration::ZERO;
-    Ran::of(&mut chronik(home.path(), &line), b"").ok();
+    chronik(home.path(), &line).offer("").ok();
     let state = target.state();
     assert!(state.settings.is_empty() && state.versions.len() as i64 == VERSIONS);
     assert!(state.versions.iter().all(|((_, version), it)| it["id"] == *version));

@@ -8,10 +8,9 @@ mod records;
 mod subjects;
 
 use crate::command_line::directory;
-use crate::executable::Broker;
+use crate::executable::{Broker, Ran, Run, bare};
 use chronik_kit::http::Request;
 use serde_json::Value;
-use std::io::Write;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -24,47 +23,9 @@ fn order(more_fields: &str) -> String {
 
 /// The arguments are separated by spaces.
 fn chronik(dir: &Path, line: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_chronik"));
-    command.args(line.split(' ')).current_dir(dir).env_clear();
+    let mut command = bare(dir, line.split(' '));
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
-}
-
-/// A command that has ended.
-#[derive(Debug)]
-struct Ran {
-    code: Option<i32>,
-    out: Vec<u8>,
-    errors: String,
-}
-
-impl Ran {
-    fn of(command: &mut Command, input: &[u8]) -> Self {
-        let mut child = command.spawn().expect("it starts");
-        // The command may end without reading.
-        let _ = child.stdin.take().expect("piped").write_all(input);
-        let output = child.wait_with_output().expect("it ends");
-        Self { code: output.status.code(), out: output.stdout, errors: String::from_utf8_lossy(&output.stderr).into() }
-    }
-
-    /// Checks the exit code and a part of all output, and returns standard output.
-    #[track_caller]
-    fn ends(&self, code: i32, part: &str) -> String {
-        let out = String::from_utf8_lossy(&self.out).into_owned();
-        let is_right = self.code == Some(code) && (out.contains(part) || self.errors.contains(part));
-        assert!(is_right, "expected {code} and {part:?}, got {:?}:\n{out}\n{}", self.code, self.errors);
-        out
-    }
-
-    #[track_caller]
-    fn ok(&self) -> String {
-        self.ends(0, "")
-    }
-
-    #[track_caller]
-    fn json(&self, code: i32) -> Value {
-        serde_json::from_str(&self.ends(code, "")).expect("JSON")
-    }
 }
 
 /// A broker with a registry, and a directory for files.
@@ -89,8 +50,7 @@ impl Site {
 
     /// Runs a command with this broker as its cluster.
     fn pipe(&self, line: &str, input: impl AsRef<[u8]>) -> Ran {
-        let mut command = chronik(self.home.path(), line);
-        Ran::of(command.env("CHRONIK_BOOTSTRAP", self.broker.address.to_string()), input.as_ref())
+        chronik(self.home.path(), line).env("CHRONIK_BOOTSTRAP", self.broker.address.to_string()).offer(input)
     }
 
     fn run(&self, line: &str) -> Ran {
@@ -100,7 +60,7 @@ impl Site {
     /// `subject` may be followed by options. Returns the id.
     #[track_caller]
     fn register(&self, subject: &str, text: &str) -> i64 {
-        self.pipe(&format!("schema register {subject} - --json"), text).json(0)["id"].as_i64().expect("an id")
+        self.pipe(&format!("schema register {subject} - --json"), text).ok().json()["id"].as_i64().expect("an id")
     }
 
     /// Asks the registry without the commands.

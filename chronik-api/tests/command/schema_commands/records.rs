@@ -7,7 +7,7 @@ const PROTO: &str = "syntax = \"proto3\"; message First { bool a = 1; } message 
 const OBJECT: &str = r#"{"type":"object","properties":{"n":{"type":"integer"}},"required":["n"]}"#;
 
 fn consume(site: &Site, topic_and_options: &str) -> String {
-    site.run(&format!("consume {topic_and_options} -o beginning -e")).ok()
+    site.run(&format!("consume {topic_and_options} -o beginning -e")).ok().out
 }
 
 fn as_json(site: &Site, topic_and_options: &str) -> Vec<Value> {
@@ -30,12 +30,12 @@ fn records_of_each_format_have_the_bytes_of_serializers_and_are_decoded_again() 
         for registry in [String::new(), format!(" --registry {}", site.http)] {
             site.pipe(&format!("produce {topic} --schema{option}{registry}"), format!("\u{feff}{line}\r\n\r\n")).ok();
         }
-        assert_eq!(site.run(&format!("consume {topic} -o 1 -e -f %v")).out, bytes);
+        assert_eq!(site.run(&format!("consume {topic} -o 1 -e -f %v")).bytes, bytes);
         site.pipe(&format!("produce {topic} --schema{option} --id-in-header"), line).ok();
         let (headed, path_bytes) =
-            (site.run(&format!("consume {topic} -o 2 -e -f %h")).out, if topic == "proto" { 2 } else { 0 });
+            (site.run(&format!("consume {topic} -o 2 -e -f %h")).bytes, if topic == "proto" { 2 } else { 0 });
         assert!(headed.starts_with(b"__value_schema_id=\x01") && headed.len() == 18 + 17 + path_bytes, "{headed:?}");
-        assert_eq!(site.run(&format!("consume {topic} -o 2 -e -f %v")).out, bytes[5 + path_bytes..]);
+        assert_eq!(site.run(&format!("consume {topic} -o 2 -e -f %v")).bytes, bytes[5 + path_bytes..]);
         for registry in [String::new(), format!(" --registry {}", site.http)] {
             assert_eq!(consume(&site, &format!("{topic} --decode{registry}")), format!("{line}\n").repeat(3));
         }
@@ -51,7 +51,7 @@ fn a_filter_finds_fields_by_their_schema() {
     for options in ["--where value.id=42", "--where key.=b", "--decode --grep id.:42"] {
         assert_eq!(consume(&site, &format!("t -f %o {options}")), "1", "{options}");
     }
-    assert_eq!(site.run("consume t -o 0 -e --where value.id=42").out, b"\0\0\0\0\x02\x54\n");
+    assert_eq!(site.run("consume t -o 0 -e --where value.id=42").bytes, b"\0\0\0\0\x02\x54\n");
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn a_filter_finds_protobuf_fields_as_they_are_declared() {
     let lines = "17|{\"user_name\":\"ann\"}\n18|{\"user_name\":\"bob\",\"done\":true}\n";
     site.pipe("produce t --schema --key-type long -k |", lines).ok();
     for condition in ["value.done=false", "value.user_name=ann", "value.userName!=bob", "key=17"] {
-        let found = site.run(&format!("consume t -e --decode --key-type long -f %k|%v --where {condition}"));
-        assert_eq!((found.ok().as_str(), found.errors.as_str()), ("17|{\"userName\":\"ann\"}", ""), "{condition}");
+        let found = site.run(&format!("consume t -e --decode --key-type long -f %k|%v --where {condition}")).ok();
+        assert_eq!((found.out.as_str(), found.err.as_str()), ("17|{\"userName\":\"ann\"}", ""), "{condition}");
     }
     site.run("consume t -o 0 -e --decode -f %k").ends(0, "If it is the Long 17 of Java, add --key-type long");
     site.run("consume t -e --grep userName").ends(0, "only with --decode");
@@ -133,7 +133,7 @@ fn a_line_that_does_not_match_ends_the_command_with_its_number_and_its_field() {
     site.write("t.avsc", order(""));
     site.pipe("produce t --schema", "{}").ends(1, "chronik schema register");
     site.pipe("produce t --schema t.avsc", "{}").ends(2, "is a file");
-    assert_eq!(site.run("topic list --json").json(0), json!([]));
+    assert_eq!(site.run("topic list --json").ok().json(), json!([]));
     site.register("t-value", &order(""));
     let failed = site.pipe("produce t --schema", "{\"id\":1}\n\n{\"id\":true}\n{\"id\":4}\n");
     failed
@@ -152,7 +152,7 @@ fn what_cannot_be_decoded_is_printed_as_bytes_unless_the_registry_is_down() {
     let values = ["74657874", "000000000102", "000000000108", "000000000941"];
     site.pipe("produce t --input json", values.map(|hex| format!("{{\"value_hex\":\"{hex}\"}}\n")).concat()).ok();
     let printed = site.run("consume t -o beginning -e --decode");
-    assert_eq!(printed.out, b"text\n\"L\"\n\0\0\0\0\x01\x08\n\0\0\0\0\x09A\n");
+    assert_eq!(printed.bytes, b"text\n\"L\"\n\0\0\0\0\x01\x08\n\0\0\0\0\x09A\n");
     printed.ends(0, "the value at offset 2 of t partition 0 is printed as bytes: it does not match schema 1");
     let records = as_json(&site, "t --decode");
     assert_eq!(records[3]["value_error"], "it names schema 9, which the registry does not have");
@@ -160,7 +160,7 @@ fn what_cannot_be_decoded_is_printed_as_bytes_unless_the_registry_is_down() {
 
     let closed = chronik_kit::ports::free_port().expect("a free port");
     let in_group = "consume t --group g --from-beginning -e --decode";
-    assert_eq!(site.run(&format!("{in_group} --registry 127.0.0.1:{closed}")).ends(1, "offset 1"), "text\n");
+    assert_eq!(site.run(&format!("{in_group} --registry 127.0.0.1:{closed}")).ends(1, "offset 1").out, "text\n");
     site.run(in_group).ends(0, "\"L\"");
 }
 

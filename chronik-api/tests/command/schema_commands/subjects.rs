@@ -1,9 +1,9 @@
 //! `chronik schema list|get|register|check|delete|configure`.
 
 use super::other::Other;
-use super::{Ran, SIZE, Site, chronik, order};
+use super::{SIZE, Site, chronik, order};
 use crate::command_line::directory;
-use crate::executable::Broker;
+use crate::executable::{Broker, Ran, Run};
 use serde_json::json;
 
 /// Runs a test through the Kafka listener, and over HTTP. It gets a function that runs `chronik schema`.
@@ -23,7 +23,7 @@ fn schemas_are_registered_listed_printed_and_deleted() {
     both_ways(|site, schema| {
         schema("list").ends(0, "There are no subjects");
         schema("register a/b-value 1.avsc").ends(0, "version 1 of subject a/b-value registered, id 1");
-        assert_eq!(schema("register a/b-value 2.avsc --json").json(0)["created"], true);
+        assert_eq!(schema("register a/b-value 2.avsc --json").ok().json()["created"], true);
         schema("register a/b-value 1.avsc").ends(0, "version 1 of subject a/b-value exists already, id 1");
         schema("register a/b-value breaking.avsc").ends(1, "field price");
         site.write("size.json", SIZE);
@@ -35,21 +35,21 @@ fn schemas_are_registered_listed_printed_and_deleted() {
                      :.shop:size         1   1  AVRO\n\
                      :.shop:sized        1   2  AVRO\n\
                      a/b-value           2   2  AVRO\n";
-        assert_eq!(schema("list").ok(), table);
-        assert_eq!(schema("get a/b-value --version 1").ok(), order("") + "\n");
+        assert_eq!(schema("list").ok().out, table);
+        assert_eq!(schema("get a/b-value --version 1").ok().out, order("") + "\n");
         schema("get --id 2 --context shop").ends(0, "--reference Size=size@1");
-        let guid = schema("get :.shop:size --json").json(0)["guid"].clone();
-        assert_eq!(schema(&format!("get --guid {}", guid.as_str().expect("a guid"))).ok().trim(), SIZE);
+        let guid = schema("get :.shop:size --json").ok().json()["guid"].clone();
+        assert_eq!(schema(&format!("get --guid {}", guid.as_str().expect("a guid"))).ok().out.trim(), SIZE);
         schema("get missing").ends(1, "chronik schema list");
 
         schema("delete :.shop:size").ends(1, "refers to");
         schema("delete a/b-value --dry-run").ends(0, "would delete subject a/b-value with 2 versions");
         schema("delete a/b-value --version latest").ends(0, "version 2 of subject a/b-value deleted");
         schema("delete a/b-value --version 2").ends(1, "--permanent");
-        let versions = schema("list a/b-value --deleted --json").json(0);
+        let versions = schema("list a/b-value --deleted --json").ok().json();
         assert_eq!([&versions[0]["deleted"], &versions[1]["deleted"]], [false, true]);
-        assert_eq!(schema("list a/b-value --json").json(0), json!([versions[0]]));
-        assert_eq!(schema("delete a/b-value --permanent --json").json(0)["versions"], json!([1, 2]));
+        assert_eq!(schema("list a/b-value --json").ok().json(), json!([versions[0]]));
+        assert_eq!(schema("delete a/b-value --permanent --json").ok().json()["versions"], json!([1, 2]));
         assert_eq!(site.get("/schemas/ids/1")["error_code"], 40403);
         schema("delete a/b-value").ends(1, "does not exist");
         schema("delete a/b-value --if-exists").ok();
@@ -68,7 +68,7 @@ fn a_check_has_an_exit_code_for_each_answer_and_changes_nothing() {
         for (file, code, result) in
             [("1", 0, "registered"), ("2", 0, "compatible"), ("breaking", 3, "incompatible"), ("invalid", 3, "invalid")]
         {
-            let report = schema(&format!("check s {file}.avsc --json")).json(code);
+            let report = schema(&format!("check s {file}.avsc --json")).exits(code).json();
             assert_eq!((&report["result"], &report["accepted"]), (&json!(result), &json!(code == 0)));
         }
         schema("check s breaking.avsc").ends(3, "field price");
@@ -96,7 +96,7 @@ fn a_check_never_passes_without_a_registry() {
 fn settings_are_changed_and_shown_with_their_sources() {
     both_ways(|site, schema| {
         let shown = |line: &str| {
-            let settings = schema(&format!("{line} --json")).json(0);
+            let settings = schema(&format!("{line} --json")).ok().json();
             let text =
                 |name: &str| ["value", "source"].map(|field| settings[name][field].as_str().expect("text")).join(" ");
             format!("{}, {}", text("compatibility"), text("mode"))
@@ -105,7 +105,7 @@ fn settings_are_changed_and_shown_with_their_sources() {
         assert_eq!(shown("configure :.x: --compatibility full"), "FULL context, READWRITE global");
         assert_eq!(shown("configure :.x:s --compatibility none --mode readonly"), "NONE subject, READONLY subject");
         schema("register :.x:s 1.avsc").ends(1, "READONLY");
-        assert_eq!(schema("check :.x:s 1.avsc --json").json(3)["result"], "read_only");
+        assert_eq!(schema("check :.x:s 1.avsc --json").exits(3).json()["result"], "read_only");
         assert_eq!(shown("configure :.x:s --reset mode --reset compatibility"), "FULL context, READWRITE global");
         schema("register :.x:s 1.avsc").ok();
         schema("configure :.x:s --mode import").ends(1, "force");
@@ -116,7 +116,7 @@ fn settings_are_changed_and_shown_with_their_sources() {
         assert_eq!(site.get("/config/s"), json!({ "compatibilityLevel": "BACKWARD", "normalize": true }));
     });
     let site = Site::start();
-    assert_eq!(site.run("schema configure --reserve-ids 500 --json").json(0)["highest_id"], 500);
+    assert_eq!(site.run("schema configure --reserve-ids 500 --json").ok().json()["highest_id"], 500);
     assert_eq!(site.register("s", SIZE), 501);
 }
 
@@ -148,7 +148,7 @@ fn a_registry_of_another_product_gets_only_its_own_login() {
     other.state().login = Some("Basic YWxpY2U6c2VjcmV0");
     let run = |line: &str, input: &str| {
         let mut command = chronik(home.path(), &format!("schema {line} --registry {}", other.url));
-        Ran::of(command.env("CHRONIK_USER", "alice").env("CHRONIK_PASSWORD_FILE", "password"), input.as_bytes())
+        command.env("CHRONIK_USER", "alice").env("CHRONIK_PASSWORD_FILE", "password").offer(input)
     };
     run("list", "").ends(1, "--registry-user");
     run("list --registry-user alice", "").ends(2, "--registry-password-file");
@@ -157,6 +157,6 @@ fn a_registry_of_another_product_gets_only_its_own_login() {
         registered.ends(0, &format!("version 1 of subject {subject} registered, id 1"));
     }
     let login = "--registry-user alice --registry-password-file password";
-    assert_eq!(run(&format!("list {login}"), "").ok().lines().count(), 1 + 3);
+    assert_eq!(run(&format!("list {login}"), "").ok().out.lines().count(), 1 + 3);
     run(&format!("check a - {login}"), &order("")).ends(3, "incompatible");
 }

@@ -5,6 +5,7 @@ use crate::accidents::requests::Producer;
 use crate::accidents::s3::S3;
 use crate::accidents::site::{Site, ensure, files, until};
 use crate::broker::unpack;
+use crate::executable::Ran;
 use serde_json::Value;
 use std::fs;
 use std::io::Write;
@@ -339,7 +340,7 @@ fn a_run_warns_of_a_bucket_that_keeps_versions() {
     let (site, s3) = started();
     for keeps_versions in [false, true] {
         s3.bucket().keeps_versions = keeps_versions;
-        let (code, _, said) = site.try_run(&format!("backup create {BUCKET} --keep 0 --timeout 60"));
+        let Ran { code, err: said, .. } = site.try_run(&format!("backup create {BUCKET} --keep 0 --timeout 60"));
         assert_eq!((code, said.contains("keeps versions")), (Some(0), keeps_versions), "{said}");
     }
 }
@@ -370,8 +371,7 @@ fn destinations_that_cannot_keep_a_backup_are_refused() {
         ("backup --delete-after 1d", "is for buckets"),
         ("backup --set remote.region=r", "has no effect"),
     ] {
-        let (code, _, said) = site.try_run(&format!("backup create {words}"));
-        assert!(code == Some(2) && said.contains(why), "{words}: {said}");
+        site.try_run(&format!("backup create {words}")).exits(2).fails_with(why);
     }
     let in_tier = |folder: &str| site.path(&site.store).join(folder).display().to_string();
     for folder in ["ID/state/backup", "ID/stream", "other/../ID/topics/backup"] {

@@ -1,9 +1,8 @@
 //! The audit log in a topic of the same broker.
 
 use crate::broker::*;
-use chronik_api::config::{
-    AdvertisedAddress, AuditEvents, Config, Engine, ListenAddress, Listener, Millis, Voter, Voters,
-};
+use crate::cluster::{configs, free_address, loopback, start_all};
+use chronik_api::config::{AdvertisedAddress, AuditEvents, Engine, Listener, Millis};
 use std::time::{Duration, Instant};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -46,26 +45,15 @@ async fn events_are_written_to_a_topic_and_cause_no_further_ones() {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_nodes_reach_the_leader_also_if_they_advertise_the_same_address() {
     let home = tempfile::tempdir().expect("a directory");
-    let at = |port| ListenAddress { host: "127.0.0.1".into(), port };
-    let free_port = || chronik_kit::ports::free_port().expect("some are free");
-    let voters: Vec<Voter> = (1..=3).map(|node| Voter { node, address: at(free_port()) }).collect();
-    let advertise = Some(AdvertisedAddress { host: "127.0.0.1".into(), port: Some(free_port()) });
-    let start = |voter: &Voter| {
-        let mut config = Config::default();
-        (config.node.id, config.node.data_dir) = (voter.node, home.path().join(voter.node.to_string()));
-        (config.storage.engine, config.admin.enabled) = (Engine::Memory, false);
+    let advertise = Some(AdvertisedAddress { host: "127.0.0.1".into(), port: Some(free_address().port) });
+    let configs = configs(home.path(), 3, |config| {
+        (config.storage.engine, config.limits.shutdown_ms) = (Engine::Memory, Millis::seconds(1));
         let advertise = advertise.clone();
         config.kafka.listeners =
-            vec![Listener { name: "local".into(), listen: at(0), advertise, ..Listener::default() }];
-        (config.raft.listen, config.replication.listen) = (voter.address.clone(), at(0));
-        (config.cluster.voters, config.limits.shutdown_ms) = (Voters(voters.clone()), Millis::seconds(1));
+            vec![Listener { name: "local".into(), listen: loopback(0), advertise, ..Listener::default() }];
         (config.audit.topic, config.audit.events) = (Some("audit-log".into()), AuditEvents::All);
-        tokio::spawn(run(config))
-    };
-    let mut brokers = Vec::new();
-    for starting in voters.iter().map(start).collect::<Vec<_>>() {
-        brokers.push(starting.await.expect("it starts"));
-    }
+    });
+    let brokers = start_all(configs).await;
     // Each fetch is an event of its node. The topic has one partition.
     let has_all_nodes = async || {
         let mut text = String::new();

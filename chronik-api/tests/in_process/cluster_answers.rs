@@ -4,11 +4,11 @@
 //! the in-sync set because the lag limit is ten minutes, and requests that wait for them do not complete.
 
 use crate::broker::*;
-use chronik_api::config::{AdvertisedAddress, Config, Engine, ListenAddress, Listener, Millis, Voter, Voters};
+use crate::cluster::{Cluster, loopback};
+use chronik_api::config::{AdvertisedAddress, Engine, Listener, Millis};
 use chronik_kit::wait::Wait;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Request};
-use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::time::Duration;
 
@@ -16,85 +16,43 @@ use std::time::Duration;
 const TIMEOUT: Duration = Duration::from_secs(120);
 const LONG_MS: i32 = 600_000;
 
-struct Nodes {
-    configs: BTreeMap<i32, Config>,
-    running: BTreeMap<i32, Running>,
-    _home: tempfile::TempDir,
-    /// Accepts replication connections and never answers.
-    _silent: TcpListener,
+/// Starts three brokers with the listener "clients". The first one also has "inside". The socket accepts their
+/// replication connections and never answers.
+async fn start_nodes() -> (TcpListener, Cluster) {
+    let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let port = silent.local_addr().expect("it is bound").port();
+    let nodes = Cluster::start(|config| {
+        config.storage.engine = Engine::Memory;
+        let names = if config.node.id == 1 { vec!["clients", "inside"] } else { vec!["clients"] };
+        let listener = |name: &str| Listener { name: name.into(), listen: loopback(0), ..Listener::default() };
+        config.kafka.listeners = names.into_iter().map(listener).collect();
+        config.replication.advertise = Some(AdvertisedAddress { host: "127.0.0.1".into(), port: Some(port) });
+        config.replication.replica_lag_max_ms = Millis::seconds(600);
+        config.limits.shutdown_ms = Millis::seconds(1);
+    });
+    (silent, nodes.await)
 }
 
-fn at(port: u16) -> ListenAddress {
-    ListenAddress { host: "127.0.0.1".into(), port }
-}
-
-impl Nodes {
-    /// Starts three brokers with the listener "clients". The first one also has "inside".
-    async fn start() -> Self {
-        let home = tempfile::tempdir().expect("a directory");
-        let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let port = silent.local_addr().expect("it is bound").port();
-        let ids = 1..=3;
-        let voter = |node| Voter { node, address: at(chronik_kit::ports::free_port().expect("some are free")) };
-        let voters: Vec<Voter> = ids.clone().map(voter).collect();
-        let config = |id: i32| {
-            let mut config = Config::default();
-            (config.node.id, config.node.data_dir) = (id, home.path().join(id.to_string()));
-            config.storage.engine = Engine::Memory;
-            config.admin.enabled = false;
-            let names = if id == 1 { vec!["clients", "inside"] } else { vec!["clients"] };
-            let listener = |name: &str| Listener { name: name.into(), listen: at(0), ..Listener::default() };
-            config.kafka.listeners = names.into_iter().map(listener).collect();
-            config.raft.listen = voters[id as usize - 1].address.clone();
-            config.cluster.voters = Voters(voters.clone());
-            config.replication.listen = at(0);
-            config.replication.advertise = Some(AdvertisedAddress { host: "127.0.0.1".into(), port: Some(port) });
-            config.replication.replica_lag_max_ms = Millis::seconds(600);
-            config.limits.shutdown_ms = Millis::seconds(1);
-            config
-        };
-        let configs: BTreeMap<i32, Config> = ids.map(|id| (id, config(id))).collect();
-        let starting = configs.iter().map(|(id, config)| (*id, tokio::spawn(run(config.clone()))));
-        let mut running = BTreeMap::new();
-        for (id, starting) in starting.collect::<Vec<_>>() {
-            running.insert(id, starting.await.expect("it starts"));
-        }
-        Self { configs, running, _home: home, _silent: silent }
-    }
-
-    async fn client(&self, id: i32) -> Client {
-        Client::to(&self.running[&id]).await
-    }
-
-    async fn stop(&mut self, id: i32) {
-        self.running.remove(&id).expect("it runs").stop().await;
-    }
-
-    async fn start_again(&mut self, id: i32) {
-        self.running.insert(id, run(self.configs[&id].clone()).await);
-    }
-
-    /// Creates a topic with these replicas for each partition. The first of each is the preferred leader.
-    async fn create_topic(&self, name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) {
-        let assignment = |(partition_index, nodes): (i32, &&[i32])| create_topics::CreatableReplicaAssignment {
-            partition_index,
-            broker_ids: nodes.to_vec(),
-        };
-        let config = |(name, value): &(&str, &str)| create_topics::CreatableTopicConfig {
-            name: (*name).into(),
-            value: Some((*value).into()),
-        };
-        let topic = create_topics::CreatableTopic {
-            name: name.into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: (0..).zip(replicas).map(assignment).collect(),
-            configs: configs.iter().map(config).collect(),
-        };
-        let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let created = self.client(1).await.ask(request).await.topics.remove(0);
-        assert_eq!(created.error_code, 0, "{:?}", created.error_message);
-    }
+/// Creates a topic with these replicas for each partition. The first of each is the preferred leader.
+async fn create_topic(nodes: &Cluster, name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) {
+    let assignment = |(partition_index, nodes): (i32, &&[i32])| create_topics::CreatableReplicaAssignment {
+        partition_index,
+        broker_ids: nodes.to_vec(),
+    };
+    let config = |(name, value): &(&str, &str)| create_topics::CreatableTopicConfig {
+        name: (*name).into(),
+        value: Some((*value).into()),
+    };
+    let topic = create_topics::CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: (0..).zip(replicas).map(assignment).collect(),
+        configs: configs.iter().map(config).collect(),
+    };
+    let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+    let created = nodes.client(1).await.ask(request).await.topics.remove(0);
+    assert_eq!(created.error_code, 0, "{:?}", created.error_message);
 }
 
 /// Repeats a request until the response is as expected, since brokers apply changes a little after the controller.
@@ -124,8 +82,8 @@ fn description_of(topic: &str) -> describe_topic_partitions::DescribeTopicPartit
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_fetch_from_the_wrong_broker_returns_the_leader_and_its_address() {
-    let nodes = Nodes::start().await;
-    nodes.create_topic("t", &[&[2], &[1], &[2]], &[]).await;
+    let (_silent, nodes) = start_nodes().await;
+    create_topic(&nodes, "t", &[&[2], &[1], &[2]], &[]).await;
     let mut client = nodes.client(1).await;
     let topic_id = {
         let leaders = |answer: metadata::MetadataResponse| {
@@ -168,8 +126,8 @@ async fn a_fetch_from_the_wrong_broker_returns_the_leader_and_its_address() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn brokers_without_the_clients_listener_are_reported_as_unreachable() {
-    let nodes = Nodes::start().await;
-    nodes.create_topic("t", &[&[2, 1], &[1, 3]], &[]).await;
+    let (_silent, nodes) = start_nodes().await;
+    create_topic(&nodes, "t", &[&[2, 1], &[1, 3]], &[]).await;
     let mut inside = Client::at(nodes.running[&1].addresses[1]).await;
     for version in 0..=*metadata::MetadataRequest::VERSIONS.end() {
         let reported = |answer: metadata::MetadataResponse| {
@@ -208,8 +166,8 @@ async fn brokers_without_the_clients_listener_are_reported_as_unreachable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn descriptions_contain_offline_and_eligible_replicas() {
-    let mut nodes = Nodes::start().await;
-    nodes.create_topic("t", &[&[3, 2]], &[("min.insync.replicas", "2")]).await;
+    let (_silent, mut nodes) = start_nodes().await;
+    create_topic(&nodes, "t", &[&[3, 2]], &[("min.insync.replicas", "2")]).await;
     let reported = |answer: describe_topic_partitions::DescribeTopicPartitionsResponse| {
         let partition = answer.topics.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
         partition
@@ -230,8 +188,8 @@ async fn descriptions_contain_offline_and_eligible_replicas() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn requests_that_wait_for_a_deleted_topic_get_unknown_topic() {
-    let nodes = Nodes::start().await;
-    nodes.create_topic("t", &[&[1, 2]], &[]).await;
+    let (_silent, nodes) = start_nodes().await;
+    create_topic(&nodes, "t", &[&[1, 2]], &[]).await;
     let mut client = nodes.client(1).await;
     let leader = |answer: metadata::MetadataResponse| answer.topics[0].partitions.first().map(|it| it.leader_id);
     comes_to_say(&mut client, 12, metadata_of("t"), leader, Some(1)).await;
@@ -258,8 +216,8 @@ async fn requests_that_wait_for_a_deleted_topic_get_unknown_topic() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn uncommitted_records_are_reported_only_to_debugging_clients() {
-    let nodes = Nodes::start().await;
-    nodes.create_topic("t", &[&[1, 2]], &[]).await;
+    let (_silent, nodes) = start_nodes().await;
+    create_topic(&nodes, "t", &[&[1, 2]], &[]).await;
     let (mut leader, mut follower) = (nodes.client(1).await, nodes.client(2).await);
     let known = |answer: metadata::MetadataResponse| answer.topics[0].partitions.first().map(|it| it.leader_id);
     for client in [&mut leader, &mut follower] {
@@ -284,10 +242,10 @@ async fn uncommitted_records_are_reported_only_to_debugging_clients() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_node_that_guards_topics_does_not_forward_their_deletion() {
-    let mut nodes = Nodes::start().await;
-    nodes.create_topic("t", &[&[1]], &[]).await;
+    let (_silent, mut nodes) = start_nodes().await;
+    create_topic(&nodes, "t", &[&[1]], &[]).await;
     nodes.stop(3).await;
-    nodes.configs.get_mut(&3).expect("a node").topics.allow_delete = false;
+    nodes.configs[2].topics.allow_delete = false;
     nodes.start_again(3).await;
     let request = delete_topics::DeleteTopicsRequest { topic_names: vec!["t".into()], ..Default::default() };
     let answer = nodes.client(3).await.ask_in(5, request).await;

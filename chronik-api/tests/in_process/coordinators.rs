@@ -1,10 +1,10 @@
 //! Tests with a cluster in this process: group coordinators, data directories in the wrong mode, and growth.
 
 use crate::broker::*;
+use crate::cluster::{Cluster, Thread, configs, free_address, loopback};
 use chronik_api::config::units::Millis;
-use chronik_api::config::{Config, Durability, Engine, ListenAddress, Voters};
+use chronik_api::config::{Config, Durability, Engine};
 use chronik_api::server::ServeError;
-use chronik_kit::ports::free_port;
 use chronik_node::cluster::directory::DirectoryError;
 use chronik_proto_kafka::ErrorCode;
 use chronik_proto_kafka::api::*;
@@ -12,67 +12,15 @@ use chronik_replicas::metadata::OpenError;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tempfile::TempDir;
-use tokio::runtime::Runtime;
 use tokio::time::Instant;
 
 /// No step takes this long, unless the test fails.
 const TIMEOUT: Duration = Duration::from_secs(120);
 const OFFSETS: &str = "__consumer_offsets";
 
-/// Nodes that can be stopped and restarted.
-struct Nodes {
-    configs: Vec<Config>,
-    running: Vec<Option<Running>>,
-    _home: TempDir,
-}
-
-fn loopback(port: u16) -> ListenAddress {
-    ListenAddress { host: "127.0.0.1".into(), port }
-}
-
-fn configs(count: usize, home: &TempDir) -> Vec<Config> {
-    let raft: Vec<u16> = (0..count).map(|_| free_port().expect("some are free")).collect();
-    let voter = |(id, port): (i32, &u16)| format!("{id}@127.0.0.1:{port}").parse().expect("well formed");
-    let voters = Voters((1..).zip(&raft).map(voter).collect());
-    let config = |at: usize| {
-        let mut config = Config::default();
-        config.node.id = at as i32 + 1;
-        config.node.data_dir = home.path().join(format!("node-{}", at + 1));
-        config.kafka.listen = loopback(0);
-        config.admin.enabled = false;
-        config.cluster.voters = voters.clone();
-        config.raft.listen = loopback(raft[at]);
-        config.replication.listen = loopback(free_port().expect("some are free"));
-        config.groups.initial_rebalance_delay_ms = Millis(0);
-        config
-    };
-    (0..count).map(config).collect()
-}
-
-impl Nodes {
-    /// Starts a new cluster and waits until all nodes serve.
-    async fn start(count: usize) -> Self {
-        let home = tempfile::tempdir().expect("a temporary directory");
-        let configs = configs(count, &home);
-        let starting: Vec<_> = configs.iter().map(|config| tokio::spawn(try_run(config.clone(), true))).collect();
-        let mut running = Vec::new();
-        for node in starting {
-            running.push(Some(node.await.expect("it does not panic").expect("it starts")));
-        }
-        Self { configs, running, _home: home }
-    }
-
-    async fn client(&self, id: usize) -> Client {
-        Client::to(self.running[id - 1].as_ref().expect("it runs")).await
-    }
-
-    async fn stop(&mut self, id: usize) {
-        self.running[id - 1].take().expect("it runs").stop().await;
-    }
-
-    async fn restart(&mut self, id: usize) {
-        self.running[id - 1] = Some(try_run(self.configs[id - 1].clone(), false).await.expect("it starts"));
-    }
+fn for_groups(config: &mut Config) {
+    config.replication.listen = free_address();
+    config.groups.initial_rebalance_delay_ms = Millis(0);
 }
 
 async fn find(client: &mut Client, groups: &[String]) -> Vec<find_coordinator::Coordinator> {
@@ -103,54 +51,29 @@ async fn replicas(client: &mut Client) -> Vec<usize> {
     answer.topics.remove(0).partitions.iter().map(|partition| partition.replica_nodes.len()).collect()
 }
 
-/// Blocks the only thread of a runtime until it is dropped. Its broker does not apply metadata, while its Raft thread
-/// continues.
-struct Held(#[allow(dead_code, reason = "dropping it lets the thread go")] std::sync::mpsc::Sender<()>);
-
-async fn hold(runtime: &Runtime) -> Held {
-    let (release, released) = std::sync::mpsc::channel::<()>();
-    let (hold, held) = tokio::sync::oneshot::channel();
-    runtime.spawn(async move {
-        let _ = hold.send(());
-        let _ = released.recv();
-    });
-    held.await.expect("it is held");
-    Held(release)
-}
-
-/// Separate runtimes. They must not be dropped in an asynchronous context.
-struct Runtimes(Vec<Runtime>);
-
-impl Drop for Runtimes {
-    fn drop(&mut self) {
-        self.0.drain(..).for_each(Runtime::shutdown_background);
-    }
-}
-
 /// Three nodes with a runtime each, and a client for each.
 struct SeparateNodes {
     clients: BTreeMap<i32, Client>,
     running: Vec<Running>,
-    runtimes: Runtimes,
+    threads: [Thread; 3],
     _home: TempDir,
 }
 
 impl SeparateNodes {
     async fn start(configure: impl Fn(&mut Config)) -> Self {
-        let runtime = || tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
-        let runtimes = Runtimes((0..3).map(|_| runtime().expect("a runtime")).collect());
+        let threads = [(); 3].map(|()| Thread::start());
         let home = tempfile::tempdir().expect("a temporary directory");
-        let mut configs = configs(3, &home);
+        let mut configs = configs(home.path(), 3, for_groups);
         configs.iter_mut().for_each(configure);
         let starting =
-            configs.iter().zip(&runtimes.0).map(|(config, runtime)| runtime.spawn(try_run(config.clone(), true)));
+            configs.iter().zip(&threads).map(|(config, thread)| thread.runtime().spawn(try_run(config.clone(), true)));
         let (mut clients, mut running) = (BTreeMap::new(), Vec::new());
         for (id, node) in (1..).zip(starting.collect::<Vec<_>>()) {
             let node = node.await.expect("it does not panic").expect("it starts");
             clients.insert(id, Client::to(&node).await);
             running.push(node);
         }
-        Self { clients, running, runtimes, _home: home }
+        Self { clients, running, threads, _home: home }
     }
 }
 
@@ -182,7 +105,7 @@ async fn a_coordinator_has_the_state_of_its_log_after_a_write_failed_for_lack_of
 
     let controller = client.ask(metadata::MetadataRequest::default()).await.controller_id;
     let follower = (1..=3).find(|other| *other != id && *other as i32 != controller).expect("a third node");
-    let held = hold(&nodes.runtimes.0[follower - 1]).await;
+    let held = nodes.threads[follower - 1].hold().await;
     assert_eq!(ErrorCode(client.ask(join("second")).await.error_code), ErrorCode::COORDINATOR_NOT_AVAILABLE);
     assert_eq!(members(&mut client).await, ["first"], "the coordinator answers with what is committed");
     drop(held);
@@ -227,7 +150,7 @@ async fn names_coordinators_once_they_serve() -> Option<()> {
         config.raft.election_timeout_ms = Millis::seconds(3);
     })
     .await;
-    let SeparateNodes { clients, running, runtimes, .. } = &mut nodes;
+    let SeparateNodes { clients, running, threads, .. } = &mut nodes;
     let controller_of =
         async |client: &mut Client| client.ask(metadata::MetadataRequest::default()).await.controller_id;
     let controller = controller_of(clients.get_mut(&1).expect("node 1")).await;
@@ -235,8 +158,8 @@ async fn names_coordinators_once_they_serve() -> Option<()> {
 
     // The first request creates the topic. Only the controller applies that, while other nodes lead most partitions.
     let mut held = Vec::new();
-    for (_, runtime) in (1..).zip(&runtimes.0).filter(|(id, _)| *id != controller) {
-        held.push(hold(runtime).await);
+    for (_, thread) in (1..).zip(threads.iter()).filter(|(id, _)| *id != controller) {
+        held.push(thread.hold().await);
     }
     let mut groups: Vec<String> = (0..200).map(|number| format!("group-{number}")).collect();
     let end = Instant::now() + TIMEOUT;
@@ -276,7 +199,7 @@ async fn names_coordinators_once_they_serve() -> Option<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_need_enough_registered_brokers_and_survive_the_stop_of_one() {
-    let mut nodes = Nodes::start(3).await;
+    let mut nodes = Cluster::start(for_groups).await;
     let mut client = nodes.client(1).await;
     // Unregister a running broker, as Kafka allows.
     let unregister = unregister_broker::UnregisterBrokerRequest { broker_id: 3 };
@@ -287,11 +210,11 @@ async fn groups_need_enough_registered_brokers_and_survive_the_stop_of_one() {
     assert!(replicas(&mut client).await.is_empty(), "a topic with two replicas is not created");
     // It registers again when it is restarted. A stopped broker still counts.
     nodes.stop(3).await;
-    nodes.restart(3).await;
+    nodes.rejoin(3).await;
     nodes.stop(3).await;
     let first = coordinator(&mut client, "group").await;
     assert!(replicas(&mut client).await.iter().all(|count| *count == 3));
-    nodes.restart(3).await;
+    nodes.rejoin(3).await;
     let mut other = nodes.client(if first == 1 { 2 } else { 1 }).await;
     // Wait until all replicas are in sync before another node stops.
     let end = Instant::now() + TIMEOUT;
@@ -305,13 +228,13 @@ async fn groups_need_enough_registered_brokers_and_survive_the_stop_of_one() {
         assert!(Instant::now() < end, "{partitions:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    nodes.stop(first).await;
+    nodes.stop(first as i32).await;
     assert_ne!(coordinator(&mut other, "group").await, first);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replicas_are_added_to_an_offsets_topic_with_too_few() {
-    let nodes = Nodes::start(3).await;
+    let nodes = Cluster::start(for_groups).await;
     let mut client = nodes.client(2).await;
     // The topic has one replica per partition.
     client.create_topic(OFFSETS, 5, &[("cleanup.policy", "compact")]).await;
@@ -326,7 +249,7 @@ async fn replicas_are_added_to_an_offsets_topic_with_too_few() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_data_directory_is_refused_in_a_mode_that_would_hide_its_topics() {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let node = configs(1, &home).remove(0);
+    let node = configs(home.path(), 1, for_groups).remove(0);
     let mut alone = node.clone();
     alone.cluster = Config::default().cluster;
     let refusal = |started: Result<Running, ServeError>| match started {
@@ -365,7 +288,7 @@ async fn a_data_directory_is_refused_in_a_mode_that_would_hide_its_topics() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_grows_into_a_cluster_of_one_and_never_runs_alone_again() {
     let home = tempfile::tempdir().expect("a temporary directory");
-    let mut node = configs(1, &home).remove(0);
+    let mut node = configs(home.path(), 1, for_groups).remove(0);
     // It would not serve in time if it waited for an election.
     node.raft.election_timeout_ms = Millis::seconds(60);
     let start = async |config: &Config| {

@@ -14,6 +14,7 @@ mod ack_latency;
 mod admin;
 mod audit_topic;
 mod busy_engine;
+mod cluster;
 mod cluster_answers;
 mod compaction;
 mod compressed;

@@ -1,7 +1,8 @@
 //! Tests that a producer that sends to the wrong broker gets the leader and its address (KIP-951).
 
 use crate::broker::*;
-use chronik_api::config::{Config, Engine, ListenAddress, Voter, Voters};
+use crate::cluster::{configs, start_all};
+use chronik_api::config::Engine;
 use chronik_proto_kafka::api::*;
 use chronik_proto_kafka::{ErrorCode, Request};
 use std::time::Duration;
@@ -9,30 +10,9 @@ use std::time::Duration;
 /// No step takes this long, unless the test fails.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-fn at(port: u16) -> ListenAddress {
-    ListenAddress { host: "127.0.0.1".into(), port }
-}
-
 /// Starts brokers 1 to 3 of one cluster with the memory engine.
 pub async fn three(home: &std::path::Path) -> Vec<Running> {
-    let voter = |node| Voter { node, address: at(chronik_kit::ports::free_port().expect("some are free")) };
-    let voters: Vec<Voter> = (1..=3).map(voter).collect();
-    let start = |voter: &Voter| {
-        let mut config = Config::default();
-        (config.node.id, config.node.data_dir) = (voter.node, home.join(voter.node.to_string()));
-        config.storage.engine = Engine::Memory;
-        config.admin.enabled = false;
-        config.kafka.listen = at(0);
-        config.replication.listen = at(0);
-        config.raft.listen = voter.address.clone();
-        config.cluster.voters = Voters(voters.clone());
-        tokio::spawn(run(config))
-    };
-    let mut running = Vec::new();
-    for starting in voters.iter().map(start).collect::<Vec<_>>() {
-        running.push(starting.await.expect("it starts"));
-    }
-    running
+    start_all(configs(home, 3, |config| config.storage.engine = Engine::Memory)).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]

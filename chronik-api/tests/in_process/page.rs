@@ -1,10 +1,9 @@
 //! Tests of the web page and its data routes, with brokers in this process.
 
 use crate::broker::*;
+use crate::cluster::{configs, loopback, start_all};
 use crate::producer::{Producer, Protocol, all_ended};
-use chronik_api::config::{
-    AdminRecords, ClientAuth, Config, Engine, ListenAddress, Listener, Principals, ServerTls, Voter, Voters,
-};
+use chronik_api::config::{AdminRecords, ClientAuth, Config, Engine, Listener, Principals, ServerTls};
 use chronik_core::batch::{Batch, Builder, Compression, RecordOut};
 use chronik_core::security::Principal;
 use chronik_core::time::Timestamp;
@@ -19,10 +18,6 @@ use std::time::Duration;
 /// The timeout of each step.
 const TIMEOUT: Duration = Duration::from_secs(60);
 const HOSTILE: &str = "<img src=x onerror=alert(1)>";
-
-fn loopback(port: u16) -> ListenAddress {
-    ListenAddress { host: "127.0.0.1".into(), port }
-}
 
 fn with_admin(config: &mut Config) {
     config.admin.enabled = true;
@@ -517,28 +512,16 @@ async fn show_share_group(brokers: &[Running], topics: &[chronik_proto_kafka::Uu
 /// test use the second one.
 async fn show_cluster(tls: ServerTls) {
     let home = tempfile::tempdir().expect("a directory");
-    let voter = |node| Voter { node, address: loopback(chronik_kit::ports::free_port().expect("some are free")) };
-    let voters: Vec<Voter> = (1..=3).map(voter).collect();
-    let start = |voter: &Voter| {
-        let mut config = Config::default();
-        with_admin(&mut config);
-        (config.node.id, config.node.data_dir) = (voter.node, home.path().join(voter.node.to_string()));
+    let configs = configs(home.path(), 3, |config| {
+        with_admin(config);
         config.storage.engine = Engine::Memory;
         let listener =
             |name: &str, tls| Listener { name: name.into(), listen: loopback(0), tls, ..Listener::default() };
         config.kafka.listeners = vec![listener("first", tls.clone()), listener("plain", ServerTls::default())];
-        config.replication.listen = loopback(0);
-        config.raft.listen = voter.address.clone();
-        config.cluster.voters = Voters(voters.clone());
         config.limits.shutdown_ms = chronik_api::config::Millis::seconds(1);
-        tokio::spawn(run(config))
-    };
-    let mut brokers = Vec::new();
-    for starting in voters.iter().map(start).collect::<Vec<_>>() {
-        let mut broker = starting.await.expect("it starts");
-        broker.address = broker.addresses[1];
-        brokers.push(broker);
-    }
+    });
+    let mut brokers = start_all(configs).await;
+    brokers.iter_mut().for_each(|broker| broker.address = broker.addresses[1]);
     let mut ids = Vec::new();
     for (node, broker) in (1..).zip(&brokers) {
         let mut client = Client::to(broker).await;

@@ -1,11 +1,12 @@
 //! Requests that get one page.
 
 use super::*;
-use crate::broker::{adjusted, batch_at, now_ms, run, until};
+use crate::broker::{batch_at, now_ms, run, until};
+use crate::cluster::configs;
 use crate::producer::{Producer, Protocol, all_ended};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
-use chronik_api::config::{ByteSize, ListenAddress, Voter, Voters};
+use chronik_api::config::ByteSize;
 use chronik_core::batch::{Builder, Compression, RecordOut, put_varint};
 use chronik_core::time::Timestamp;
 use chronik_proto_kafka::ErrorCode;
@@ -347,21 +348,11 @@ async fn a_reader_above_its_quota_is_told_when_to_return() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn any_node_continues_and_no_partition_waits_for_a_busy_one() {
     let home = tempfile::tempdir().expect("a directory");
-    let at = |port| ListenAddress { host: "127.0.0.1".into(), port };
-    let voters = Vec::from_iter(
-        (1..=3).map(|node| Voter { node, address: at(chronik_kit::ports::free_port().expect("a port")) }),
-    );
-    let start = |voter: &Voter| {
-        run(adjusted(|config| {
-            with_http(config);
-            config.node.id = voter.node;
-            config.node.data_dir = home.path().join(voter.node.to_string());
-            config.replication.listen = at(0);
-            config.raft.listen = voter.address.clone();
-            config.cluster.voters = Voters(voters.clone());
-        }))
-    };
-    let mut nodes = futures_util::future::join_all(voters.iter().map(start)).await;
+    let configs = configs(home.path(), 3, |config| {
+        (config.storage.engine, config.kafka.listen.port) = (chronik_api::config::Engine::Memory, 0);
+        with_http(config);
+    });
+    let mut nodes = futures_util::future::join_all(configs.into_iter().map(run)).await;
     // Partition 0 stays empty, so its leader would always be asked first.
     let leaders = [1, 1, 2, 1, 3];
     let assignment =

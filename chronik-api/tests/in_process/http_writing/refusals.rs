@@ -1,12 +1,10 @@
 //! Each route refuses the same callers in the same way, on the leader of its topic and on another node.
 
 use super::*;
-use crate::broker::run;
+use crate::cluster::{configs, loopback, start_all};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use chronik_api::config::{
-    ListenAddress, Listener, Mechanisms, Millis, Principals, Sasl, SaslMechanism, Voter, Voters,
-};
+use chronik_api::config::{Listener, Mechanisms, Millis, Principals, Sasl, SaslMechanism};
 use chronik_cluster::sasl::scram::salt_password;
 use chronik_core::security::{Operation, Principal, ScramMechanism};
 use chronik_proto_kafka::Secret;
@@ -46,15 +44,8 @@ const USERS: [(&str, Option<Operation>); 5] = [
 
 /// Two nodes. The first has the only replica of the topic `t`. The first Kafka listener needs no login.
 async fn cluster(home: &Path, needs_login: bool) -> Vec<Running> {
-    let loopback = |port| ListenAddress { host: "127.0.0.1".into(), port };
-    let voter = |node| Voter { node, address: loopback(chronik_kit::ports::free_port().expect("some are free")) };
-    let voters = vec![voter(1), voter(2)];
-    let start = |voter: &Voter| {
-        let mut config = Config::default();
-        switch_on(&mut config);
-        (config.node.id, config.node.data_dir) = (voter.node, home.join(voter.node.to_string()));
-        (config.replication.listen, config.admin.enabled) = (loopback(0), false);
-        (config.raft.listen, config.cluster.voters) = (voter.address.clone(), Voters(voters.clone()));
+    let configs = configs(home, 2, |config| {
+        switch_on(config);
         (config.limits.shutdown_ms, config.cluster.session_timeout_ms) = (Millis::seconds(1), Millis::minutes(1));
         let open = Listener { name: "open".into(), listen: loopback(0), ..Listener::default() };
         let sasl = Sasl { mechanisms: Mechanisms(vec![SaslMechanism::ScramSha256]), ..Sasl::default() };
@@ -62,12 +53,8 @@ async fn cluster(home: &Path, needs_login: bool) -> Vec<Running> {
         config.http.listener = (!needs_login).then(|| "open".into());
         config.authorization.enabled = true;
         config.authorization.super_users = Principals(vec![Principal::anonymous()]);
-        tokio::spawn(run(config))
-    };
-    let mut nodes = Vec::new();
-    for starting in Vec::from_iter(voters.iter().map(start)) {
-        nodes.push(starting.await.expect("it starts"));
-    }
+    });
+    let nodes = start_all(configs).await;
     let mut admin = Client::to(&nodes[0]).await;
     for (user, operation) in USERS.into_iter().filter(|_| needs_login) {
         let (mechanism, salt, iterations) = (ScramMechanism::Sha256, &b"a salt that is long enough"[..], 4_096);

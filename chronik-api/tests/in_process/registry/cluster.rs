@@ -1,44 +1,24 @@
 //! The registry on three nodes, of which only the first has its listener.
 
 use super::*;
-use crate::broker::run;
-use chronik_api::config::{Config, ListenAddress, Millis, Voter, Voters};
-use std::collections::BTreeMap;
+use crate::cluster::{Cluster, loopback};
+use chronik_api::config::{Config, Millis};
 
-struct Cluster {
-    nodes: BTreeMap<i32, Running>,
-    _home: tempfile::TempDir,
+async fn with_session(session: Millis) -> Cluster {
+    Cluster::start(|config| {
+        config.registry.listen = (config.node.id == 1).then(|| loopback(0));
+        (config.limits.shutdown_ms, config.cluster.session_timeout_ms) = (Millis::seconds(1), session);
+    })
+    .await
+}
+
+async fn start_cluster() -> Cluster {
+    with_session(Config::default().cluster.session_timeout_ms).await
 }
 
 impl Cluster {
-    async fn start() -> Self {
-        Self::with_session(Config::default().cluster.session_timeout_ms).await
-    }
-
-    async fn with_session(session: Millis) -> Self {
-        let home = tempfile::tempdir().expect("a directory");
-        let loopback = |port| ListenAddress { host: "127.0.0.1".into(), port };
-        let voter = |node| Voter { node, address: loopback(chronik_kit::ports::free_port().expect("some are free")) };
-        let voters: Vec<Voter> = (1..=3).map(voter).collect();
-        let start = |voter: &Voter| {
-            let mut config = Config::default();
-            config.registry.listen = (voter.node == 1).then(|| loopback(0));
-            (config.node.id, config.node.data_dir) = (voter.node, home.path().join(voter.node.to_string()));
-            (config.kafka.listen, config.replication.listen, config.admin.enabled) = (loopback(0), loopback(0), false);
-            (config.raft.listen, config.cluster.voters) = (voter.address.clone(), Voters(voters.clone()));
-            config.limits.shutdown_ms = Millis::seconds(1);
-            config.cluster.session_timeout_ms = session;
-            (voter.node, tokio::spawn(run(config)))
-        };
-        let mut nodes = BTreeMap::new();
-        for (node, starting) in voters.iter().map(start).collect::<Vec<_>>() {
-            nodes.insert(node, starting.await.expect("it starts"));
-        }
-        Self { nodes, _home: home }
-    }
-
     async fn at(&self, node: i32) -> Registry {
-        Registry::at(&self.nodes[&node]).await
+        Registry::at(&self.running[&node]).await
     }
 
     /// Registers a first schema, and returns the leader and the other nodes.
@@ -54,21 +34,11 @@ impl Cluster {
         .await;
         [leader, leader % 3 + 1, (leader + 1) % 3 + 1]
     }
-
-    async fn stop(&mut self, node: i32) {
-        self.nodes.remove(&node).expect("it runs").stop().await;
-    }
-
-    async fn end(self) {
-        for node in self.nodes.into_values() {
-            node.stop().await;
-        }
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_finds_a_new_schema_at_once_and_another_one_takes_over() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = start_cluster().await;
     assert_eq!(cluster.at(1).await.refusal(by_id(1)).await.error_code, code::SCHEMA_NOT_FOUND);
     let [leader, second, third] = cluster.roles().await;
     for (id, writer) in (2..).zip([leader, second, third]) {
@@ -101,7 +71,7 @@ async fn every_node_finds_a_new_schema_at_once_and_another_one_takes_over() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_finds_an_id_in_the_context_that_has_its_subject() {
-    let cluster = Cluster::start().await;
+    let cluster = start_cluster().await;
     let [leader, follower, _] = cluster.roles().await;
     let of = |subject: &str, id| Request::ById { id, subject: subject.into(), serialized: false, max_id: false };
     let mut registry = cluster.at(follower).await;
@@ -147,7 +117,7 @@ async fn every_node_finds_an_id_in_the_context_that_has_its_subject() {
 /// Stops two nodes. The third one must serve the schema that it has, and must not say that another one does not exist.
 async fn leave_alone(is_leader: bool) {
     // After a session, the leader would close the connections of its clients.
-    let mut cluster = Cluster::with_session(Millis::minutes(1)).await;
+    let mut cluster = with_session(Millis::minutes(1)).await;
     let [leader, second, third] = cluster.roles().await;
     for node in [leader, second] {
         cluster.at(node).await.json(by_id(1)).await;
@@ -179,7 +149,7 @@ async fn a_node_that_is_alone_serves_what_exists_and_never_says_that_something_d
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn answers_that_exceed_a_message_between_nodes_come_in_parts() {
-    let cluster = Cluster::start().await;
+    let cluster = start_cluster().await;
     let [_, follower, _] = cluster.roles().await;
     let mut registry = cluster.at(follower).await;
     // Each takes 1.8 MB in JSON. They are imported, so that nothing parses them.

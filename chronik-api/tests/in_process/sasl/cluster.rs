@@ -1,51 +1,26 @@
 //! Users, delegation tokens and super users of a cluster.
 
 use super::*;
-use chronik_api::config::{Voter, Voters};
+use crate::cluster::{Thread, configs};
+use chronik_api::config::Voters;
 use chronik_core::causes::with_causes;
 use chronik_proto_kafka::api::incremental_alter_configs::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
 use std::path::Path;
-use tokio::runtime::{Builder, Runtime};
 
 /// Kafka's number for brokers.
 const BROKER: i8 = 4;
 
-/// The threads that serve the clients of a node. They end when this is dropped.
-struct Threads(Option<Runtime>);
-
-impl Drop for Threads {
-    fn drop(&mut self) {
-        self.0.take().into_iter().for_each(Runtime::shutdown_background);
-    }
-}
-
 struct Node {
     id: i32,
     broker: Running,
-    threads: Threads,
+    thread: Thread,
 }
 
-fn address(port: u16) -> chronik_api::config::ListenAddress {
-    format!("127.0.0.1:{port}").parse().expect("an address")
-}
-
-/// The configurations of nodes that create a cluster together.
-fn configs(home: &Path, nodes: i32) -> Vec<Config> {
-    let voter = |node| Voter { node, address: address(chronik_kit::ports::free_port().expect("some are free")) };
-    let voters: Vec<Voter> = (1..=nodes).map(voter).collect();
-    let config = |voter: &Voter| {
-        let mut config = Config::default();
-        (config.node.id, config.node.data_dir) = (voter.node, home.join(voter.node.to_string()));
-        (config.admin.enabled, config.delegation_tokens.enabled) = (false, true);
-        config.kafka.listeners = vec![listener("sasl", &ALL)];
-        config.raft.listen = voter.address.clone();
-        config.replication.listen = address(0);
-        config.cluster.voters = Voters(voters.clone());
-        config
-    };
-    voters.iter().map(config).collect()
+fn with_logins(config: &mut Config) {
+    config.delegation_tokens.enabled = true;
+    config.kafka.listeners = vec![listener("sasl", &ALL)];
 }
 
 fn bootstrap(first_user: Option<FirstUser>) -> StartOptions {
@@ -56,17 +31,16 @@ fn bootstrap(first_user: Option<FirstUser>) -> StartOptions {
 async fn start_cluster(home: &Path, session: Millis) -> Vec<Node> {
     let start = |mut config: Config| {
         config.cluster.session_timeout_ms = session;
-        let threads = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("threads");
-        let id = config.node.id;
-        let starting = threads.spawn(async move { try_run_with(config, bootstrap(Some(first_user("admin")))).await });
-        (id, Threads(Some(threads)), starting)
+        let (id, thread) = (config.node.id, Thread::start());
+        let starting = thread.runtime().spawn(try_run_with(config, bootstrap(Some(first_user("admin")))));
+        (id, thread, starting)
     };
     // All of them must have started before one is ready.
-    let starting: Vec<_> = configs(home, 3).into_iter().map(start).collect();
+    let starting: Vec<_> = configs(home, 3, with_logins).into_iter().map(start).collect();
     let mut nodes = Vec::new();
-    for (id, threads, starting) in starting {
+    for (id, thread, starting) in starting {
         let broker = starting.await.expect("it does not panic").expect("it starts");
-        nodes.push(Node { id, broker, threads });
+        nodes.push(Node { id, broker, thread });
     }
     // A new cluster gets its metadata.version when all nodes are registered.
     let mut admin = admin(&nodes[0]).await;
@@ -145,15 +119,7 @@ async fn changes_of_users_and_tokens_are_acknowledged_when_all_active_brokers_ap
         (admin(controller[0]).await, admin(controller[0]).await, admin(controller[0]).await);
 
     let hanging = others[0].id;
-    let (hangs, has_begun) = tokio::sync::oneshot::channel();
-    let (resume, resumed) = std::sync::mpsc::channel::<()>();
-    let threads = others[0].threads.0.as_ref().expect("it runs");
-    threads.spawn(async move {
-        let _ = hangs.send(());
-        // Blocks the only thread.
-        let _ = resumed.recv();
-    });
-    has_begun.await.expect("it hangs");
+    let held = others[0].thread.hold().await;
     one.create_topic("unknown-to-it", 1, &[]).await;
     set_super_users(&mut one, true).await;
     assert!(!is_fenced(&mut one, hanging).await, "a change that is only validated waits for no broker");
@@ -171,7 +137,7 @@ async fn changes_of_users_and_tokens_are_acknowledged_when_all_active_brokers_ap
         is_fenced(&mut three, hanging).await
     };
     assert_eq!(tokio::join!(user, token, super_users), (true, true, true), "user, token, super users");
-    drop(resume);
+    drop(held);
     stop(nodes).await;
 }
 
@@ -181,7 +147,7 @@ async fn a_cluster_is_created_only_with_the_super_user_that_authorization_needs(
         let home = tempfile::tempdir().expect("a directory");
         // With another port each time: the tasks of a refused start may not have closed their listener yet.
         let config = || {
-            let mut config = configs(home.path(), 1).remove(0);
+            let mut config = configs(home.path(), 1, with_logins).remove(0);
             if nodes == 0 {
                 config.cluster.voters = Voters::default();
             }

@@ -1,32 +1,19 @@
 //! Validation on three nodes, of which only one can lead the registry.
 
 use super::*;
-use chronik_api::config::{Millis, Voter, Voters};
+use crate::cluster::{configs, start_all};
+use chronik_api::config::Millis;
 use chronik_proto_kafka::api::create_topics::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use std::path::Path;
 
 async fn start_three(home: &Path, session: Millis) -> Vec<Running> {
-    let loopback = |port| ListenAddress { host: "127.0.0.1".into(), port };
-    let voter = |node| Voter { node, address: loopback(chronik_kit::ports::free_port().expect("some are free")) };
-    let voters: Vec<Voter> = (1..=3).map(voter).collect();
-    let start = |voter: &Voter| {
-        let mut config = Config::default();
-        with_registry(&mut config);
-        (config.node.id, config.node.data_dir) = (voter.node, home.join(voter.node.to_string()));
-        (config.kafka.listen, config.replication.listen) = (loopback(0), loopback(0));
-        config.raft.listen = voter.address.clone();
-        config.cluster.voters = Voters(voters.clone());
-        config.limits.shutdown_ms = Millis::seconds(1);
-        config.cluster.session_timeout_ms = session;
-        tokio::spawn(run(config))
+    let adjust = |config: &mut Config| {
+        with_registry(config);
+        (config.limits.shutdown_ms, config.cluster.session_timeout_ms) = (Millis::seconds(1), session);
     };
-    let mut brokers = Vec::new();
-    for starting in voters.iter().map(start).collect::<Vec<_>>() {
-        brokers.push(starting.await.expect("it starts"));
-    }
-    brokers
+    start_all(configs(home, 3, adjust)).await
 }
 
 /// Creates a topic whose first replica is on the client's node, and waits until it is served.

@@ -1,6 +1,6 @@
 //! `chronik cluster bundle` has the parts of all nodes that answer, and none of the secrets that the test plants.
 
-use crate::executable::{Ran, Run, TIMEOUT, program, run};
+use crate::executable::{Ran, Run, TIMEOUT, bare, run};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use chronik_client::security::{Login, Secret, Security};
@@ -8,6 +8,7 @@ use chronik_client::{Client, To};
 use chronik_kit::broker::Process;
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
+use chronik_kit::wait::Wait;
 use chronik_proto_kafka::api::create_delegation_token::CreateDelegationTokenRequest;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Each secret that the test chooses has this word.
 const PLANTED: &str = "planted";
@@ -104,8 +105,7 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
             library.display()
         );
         write(&format!("{node}.toml"), &config);
-        let mut command = program();
-        command.args(["serve", "--config", &format!("{node}.toml")]).current_dir(dir).env_clear();
+        let mut command = bare(dir, ["serve", "--config", &format!("{node}.toml")]);
         command.env("ANY_VARIABLE", "planted-variable");
         match node {
             1 => command.args(["--bootstrap", "--first-user", "admin.json", "--set", "remote.kms_key=planted-by-set"]),
@@ -120,13 +120,7 @@ fn a_bundle_has_all_nodes_and_no_secret_also_without_a_controller() {
         assert!(ready.is_ok(), "{}", read(&format!("{node}.log")));
         process
     });
-    let until = |what: &str, is_so: &dyn Fn() -> bool| {
-        let end = Instant::now() + TIMEOUT;
-        while !is_so() {
-            assert!(Instant::now() < end, "{what}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
-    };
+    let until = |what: &str, is_so: &dyn Fn() -> bool| Wait::at_most(TIMEOUT).pause_ms(100).until(what, is_so);
     let [kafka, admin, ..] = &addresses[1];
     let at_admin = [("CHRONIK_ADMIN", admin.as_str())];
     let login =

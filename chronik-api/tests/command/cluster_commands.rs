@@ -1,12 +1,11 @@
 //! `cluster status`, `check-links`, `transport` and `upgrade` over a listener for clients, and over the admin port.
 
-use crate::executable::{Ran, TIMEOUT, program, run};
+use crate::executable::{Ran, TIMEOUT, run, start_node};
 use chronik_kit::broker::Process;
 use chronik_kit::ports::free_port;
 use chronik_kit::wait::Wait;
 use serde_json::{Value, json};
 use std::path::Path;
-use std::process::Stdio;
 
 struct Node {
     process: Process,
@@ -26,13 +25,8 @@ fn start(dir: &Path, node: usize, voter: u16) -> Node {
          replication.listen = '{replication}'\ntopics.default_replication_factor = 1\n[cluster]\nvoters = ['1@{voter}']\n\
          tls = {{ ca = 'certs/ca.pem', cert = 'certs/node-{node}.pem', key = 'certs/node-{node}.key' }}\n"
     );
-    std::fs::write(dir.join(format!("{node}.toml")), config).expect("written");
-    let mut command = program();
-    command.args(["serve", "--config", &format!("{node}.toml")]).current_dir(dir).env_clear();
-    command.args(["--bootstrap", "--first-user", "admin.json"].iter().filter(|_| is_first));
-    let process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null())).expect("it starts");
-    process.read_until(|line| line.contains(" is ready")).expect("it gets ready");
-    Node { process, kafka, admin }
+    let flags: &[&str] = if is_first { &["--bootstrap", "--first-user", "admin.json"] } else { &[] };
+    Node { process: start_node(dir, node, &config, flags), kafka, admin }
 }
 
 /// A directory with the files that nodes and commands need.

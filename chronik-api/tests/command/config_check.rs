@@ -2,14 +2,14 @@
 
 use crate::executable::{Run, program};
 use chronik_kit::authority::{Authority, Files};
+use chronik_kit::broker::Process;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{CertificateParams, KeyPair, SanType};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 /// A directory with the data, and with certificates for `localhost`.
@@ -84,27 +84,15 @@ impl Home {
     }
 }
 
-/// A broker that is killed at the end.
-struct Broker(Child);
-
-impl Broker {
-    fn start(home: &Home) -> (Self, String) {
-        let mut command = program();
-        command.args(["serve", "--set", "node.data_dir=data", "--set", "kafka.listen=127.0.0.1:0"]);
-        command.args(["--set", "admin.enabled=false"]).current_dir(home.directory.path());
-        let mut child = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("it starts");
-        let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines().map(|line| line.expect("text"));
-        let address = lines.find_map(|line| Some(line.trim().strip_prefix("kafka")?.trim().to_owned()));
-        std::thread::spawn(move || lines.for_each(drop));
-        (Self(child), address.expect("it says where it listens"))
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a broker without the certificate. Returns it with its address.
+fn serve(home: &Home) -> (Process, String) {
+    let mut command = program();
+    command.args(["serve", "--set", "node.data_dir=data", "--set", "kafka.listen=127.0.0.1:0"]);
+    command.args(["--set", "admin.enabled=false"]).current_dir(home.directory.path());
+    let process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null())).expect("it starts");
+    let address = |line: &str| Some(line.trim().strip_prefix("kafka")?.trim().to_owned());
+    let greeting = process.read_until(|line| address(line).is_some()).expect("it says where it listens");
+    (process, greeting.lines().find_map(address).expect("it was found"))
 }
 
 #[test]
@@ -267,7 +255,7 @@ fn print_shows_secrets_only_on_request() {
 #[test]
 fn the_data_directory_is_read_and_not_changed() {
     let home = Home::new();
-    let (broker, address) = Broker::start(&home);
+    let (broker, address) = serve(&home);
     program().args(["topic", "create", "t", "--bootstrap", &address]).run().ok();
     home.is_right();
     drop(broker);

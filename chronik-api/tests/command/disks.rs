@@ -1,9 +1,9 @@
 //! Three processes whose disks are put back to snapshots, cloned or lost.
 
 use crate::executable::{Ran, Run, TIMEOUT, program};
+use crate::isolation::nodes::Nodes;
 use chronik_kit::broker::{Process, is_ready, read_log};
 use chronik_kit::http::Request;
-use chronik_kit::ports::free_port;
 use rustix::process::Signal;
 use serde_json::Value;
 use std::fs;
@@ -14,20 +14,13 @@ use std::time::{Duration, Instant};
 /// The index of a process that is not one of the three nodes.
 const SPARE: usize = 4;
 
-/// The ports of a process: for clients, administration, Raft and replication.
-struct Host([u16; 4], Option<Process>);
-
-pub struct Cluster {
-    /// Declared first, so that the processes end before their directory is removed.
-    hosts: Vec<Host>,
-    home: tempfile::TempDir,
-}
+/// Three nodes and a spare host, with the default timeouts and threads.
+pub struct Cluster(Nodes);
 
 impl Cluster {
     /// Three nodes with the topic `t`, whose six partitions have three replicas.
     pub fn start() -> Self {
-        let hosts = (1..=SPARE).map(|_| Host([0; 4].map(|_| free_port().expect("a free port")), None)).collect();
-        let mut cluster = Self { hosts, home: tempfile::tempdir().expect("a directory") };
+        let mut cluster = Self(Nodes::new(SPARE));
         for node in 1..=3 {
             cluster.configure(node, node);
             cluster.launch(node, &["--bootstrap"]);
@@ -38,11 +31,11 @@ impl Cluster {
     }
 
     fn path(&self, name: &str, host: usize) -> PathBuf {
-        self.home.path().join(format!("{name}-{host}"))
+        self.0.path(host, name)
     }
 
     pub fn address(&self, host: usize, port: usize) -> String {
-        format!("127.0.0.1:{}", self.hosts[host - 1].0[port])
+        self.0.address(host, port).to_string()
     }
 
     fn configure(&self, host: usize, node: usize) {
@@ -67,14 +60,12 @@ impl Cluster {
     }
 
     pub fn launch(&mut self, host: usize, flags: &[&str]) {
-        let mut command = program();
-        command.args(["serve", "--config"]).arg(self.path("config", host)).args(flags);
-        self.hosts[host - 1].1 =
-            Some(Process::spawn_with_log(&mut command, &self.path("log", host)).expect("it starts"));
+        let config = self.path("config", host);
+        self.0.start_by(host, program().args(["serve", "--config"]).arg(config).args(flags));
     }
 
     pub fn process(&self, host: usize) -> &Process {
-        self.hosts[host - 1].1.as_ref().expect("it was started")
+        self.0.process(host)
     }
 
     pub fn stop(&self, host: usize) {
@@ -103,7 +94,7 @@ impl Cluster {
     }
 
     fn log(&self, host: usize) -> String {
-        read_log(&self.path("log", host), 1 << 20)
+        self.0.log(host)
     }
 
     pub fn wait(&self, what: &str, is_so: impl Fn(&Self) -> bool) {

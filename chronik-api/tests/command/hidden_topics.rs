@@ -1,9 +1,7 @@
 //! Tests commands of an operator whose ACLs allow all operations on the cluster resource, but no operation on a topic.
 
-use crate::executable::{TIMEOUT, program, run};
-use chronik_kit::broker::Process;
-use std::process::Stdio;
-use std::time::{Duration, Instant};
+use crate::executable::{TIMEOUT, run, start_node};
+use chronik_kit::wait::Wait;
 
 #[test]
 fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
@@ -24,13 +22,7 @@ fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
              tls = {{ ca = 'certs/ca.pem', cert = 'certs/node-{node}.pem', key = 'certs/node-{node}.key' }}\n",
             ports[0][1]
         );
-        std::fs::write(dir.join(format!("{node}.toml")), config).expect("written");
-        let mut command = program();
-        command.args(["serve", "--config", &format!("{node}.toml")]).current_dir(dir).env_clear();
-        command.args(["--bootstrap", "--first-user", "admin.json"].iter().filter(|_| node == 1));
-        let process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null())).expect("it starts");
-        process.read_until(|line| line.contains(" is ready")).expect("it gets ready");
-        process
+        start_node(dir, node, &config, if node == 1 { &["--bootstrap", "--first-user", "admin.json"] } else { &[] })
     });
     let by = |user: &str, line: &str| {
         let login = format!("--user {user} --password-file password --timeout 60");
@@ -62,11 +54,10 @@ fn no_command_reports_a_success_that_a_hidden_topic_lacks() {
     by("ops", "topic replicas --all --cancel").fails_with("still added to 1 topic");
     by("admin", "topic replicas --all --cancel").ok();
     let until_copying = |copies: bool| {
-        let end = Instant::now() + TIMEOUT;
-        while (replicas() != "[1] [2]") != copies {
-            assert!(Instant::now() < end, "copying is {copies}: {}", replicas());
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        Wait::at_most(TIMEOUT).pause_ms(100).until(&format!("copying is {copies}"), || {
+            let replicas = replicas();
+            if (replicas != "[1] [2]") == copies { Ok(()) } else { Err(replicas) }
+        });
     };
     until_copying(false);
 

@@ -1,11 +1,10 @@
 //! A rebalance for a new node, `topic replicas --reduce`, and a drained node that starts again.
 
-use crate::executable::{TIMEOUT, program, run};
+use crate::executable::{TIMEOUT, run, start_node};
 use chronik_kit::broker::Process;
 use chronik_kit::ports::free_port;
+use chronik_kit::wait::Wait;
 use serde_json::Value;
-use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 #[test]
 fn a_node_gets_replicas_is_drained_restarts_and_is_replaced() {
@@ -20,13 +19,7 @@ fn a_node_gets_replicas_is_drained_restarts_and_is_replaced() {
              cluster = {{ voters = ['1@127.0.0.1:{}'], session_timeout_ms = 30000 }}\ntopics.default_replication_factor = 1\n",
             ports[0][1]
         );
-        std::fs::write(dir.join(format!("{node}.toml")), config).expect("written");
-        let mut command = program();
-        command.args(["serve", "--config", &format!("{node}.toml")]).current_dir(dir).env_clear();
-        command.args((node == 1).then_some("--bootstrap"));
-        let process = Process::spawn(command.stdout(Stdio::piped()).stderr(Stdio::null())).expect("it starts");
-        process.read_until(|line| line.contains(" is ready")).expect("it gets ready");
-        process
+        start_node(dir, node, &config, if node == 1 { &["--bootstrap"] } else { &[] })
     };
     let by = |line: &str| run(dir, &[], &format!("{line} --timeout 60 --bootstrap 127.0.0.1:{}", ports[0][0]));
     let counts = || {
@@ -36,11 +29,8 @@ fn a_node_gets_replicas_is_drained_restarts_and_is_replaced() {
     };
     let stop = |process: Process| {
         assert!(process.terminate(TIMEOUT).is_some());
-        let end = Instant::now() + TIMEOUT;
-        while !by("cluster drain 3 --check").ok().out.contains("not in the cluster") {
-            assert!(Instant::now() < end, "node 3 does not leave");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let has_left = || by("cluster drain 3 --check").ok().out.contains("not in the cluster");
+        Wait::at_most(TIMEOUT).pause_ms(100).until("node 3 leaves", has_left);
     };
     let _first = [1, 2].map(start);
     let lines: String = (0..600).map(|number| format!("{number}:{number}\n")).collect();

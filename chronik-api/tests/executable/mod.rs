@@ -35,6 +35,16 @@ pub fn run(dir: &Path, variables: &[(&str, &str)], line: &str) -> Ran {
     bare(dir, line.split(' ')).envs(variables.iter().copied()).run().text()
 }
 
+/// Writes the configuration to `NODE.toml`, starts the node without variables, and waits until it is ready.
+pub fn start_node(dir: &Path, node: usize, config: &str, flags: &[&str]) -> Process {
+    let file = format!("{node}.toml");
+    std::fs::write(dir.join(&file), config).expect("written");
+    let mut command = bare(dir, ["serve", "--config", &file]);
+    let process = Process::spawn(command.args(flags).stdout(Stdio::piped()).stderr(Stdio::null())).expect("it starts");
+    process.read_until(|line| line.contains(" is ready")).expect("it gets ready");
+    process
+}
+
 pub struct Broker {
     process: Process,
     pub address: SocketAddr,

@@ -118,8 +118,12 @@ impl Nodes {
     pub fn start_without_bootstrap(&mut self, node: usize, flags: &[&str]) {
         let mut command = program();
         command.current_dir(self.path(node, "")).args(["serve", "--config", "chronik.toml"]).args(flags);
-        command.envs(self.environment.clone());
-        let process = Process::spawn_with_log(&mut command, &self.path(node, "log")).expect("it starts");
+        self.start_by(node, command.envs(self.environment.clone()));
+    }
+
+    /// Runs this command as the node.
+    pub fn start_by(&mut self, node: usize, command: &mut Command) {
+        let process = Process::spawn_with_log(command, &self.path(node, "log")).expect("it starts");
         self.processes.insert(node, process);
     }
 

@@ -187,24 +187,24 @@ impl Client {
     }
 
     pub async fn create_topic(&mut self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Uuid {
-        let config = |(name, value): &(&str, &str)| create_topics::CreatableTopicConfig {
-            name: (*name).into(),
-            value: Some((*value).into()),
-        };
         let topic = create_topics::CreatableTopic {
-            name: name.into(),
             num_partitions: partitions,
             replication_factor: 1,
-            configs: configs.iter().map(config).collect(),
-            ..Default::default()
+            ..assigned(name, &[], configs)
         };
-        let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let created = self.ask(request).await.topics.remove(0);
-        assert_eq!(created.error_code, 0, "{:?}", created.error_message);
+        let id = self.create(topic).await;
         if is_kafka() {
             // Kafka answers before its broker knows the topic.
             until("the topic has a leader", async || self.offset_at(7, name, -1).await.error_code == 0).await;
         }
+        id
+    }
+
+    /// Creates a topic, and returns its id.
+    pub async fn create(&mut self, topic: create_topics::CreatableTopic) -> Uuid {
+        let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        let created = self.ask(request).await.topics.remove(0);
+        assert_eq!(created.error_code, 0, "{:?}", created.error_message);
         created.topic_id
     }
 
@@ -325,6 +325,24 @@ pub fn unpack(packed: &[u8], into: &Path) {
 
 pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64
+}
+
+/// A new topic with these replicas for each partition. The first of each is the preferred leader.
+pub fn assigned(name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) -> create_topics::CreatableTopic {
+    use create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
+    let assignment = |(partition_index, nodes): (i32, &&[i32])| CreatableReplicaAssignment {
+        partition_index,
+        broker_ids: nodes.to_vec(),
+    };
+    let config =
+        |(name, value): &(&str, &str)| CreatableTopicConfig { name: (*name).into(), value: Some((*value).into()) };
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: (0..).zip(replicas).map(assignment).collect(),
+        configs: configs.iter().map(config).collect(),
+    }
 }
 
 pub fn produce_to(topic: &str, acks: i16, records: Bytes) -> produce::ProduceRequest {

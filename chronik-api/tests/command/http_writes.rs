@@ -8,7 +8,7 @@ use chronik_core::batch::{Batch, Builder, RecordOut, Records};
 use chronik_core::time::Timestamp;
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
-use chronik_proto_kafka::api::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
+use chronik_proto_kafka::api::create_topics::CreateTopicsRequest;
 use chronik_proto_kafka::api::produce::ProduceRequest;
 use chronik_proto_kafka::{decode_response, encode_request};
 use rustix::process::Signal;
@@ -55,12 +55,8 @@ async fn a_producer_begins_a_new_epoch_after_an_abandoned_request_and_after_an_u
     let nodes = std::thread::scope(|scope| {
         [0, 1, 2].map(|index| scope.spawn(move || start(index))).map(|starting| starting.join().expect("it starts"))
     });
-    let on = |node| vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![node] }];
-    let assignments = on(3);
-    let topic =
-        CreatableTopic { name: "t".into(), num_partitions: -1, replication_factor: -1, assignments, configs: vec![] };
     let mut leader = Client::at(nodes[2].address).await;
-    let other = CreatableTopic { name: "other".into(), assignments: on(1), ..topic.clone() };
+    let [topic, other] = [("t", 3), ("other", 1)].map(|(name, node)| crate::broker::assigned(name, &[&[node]], &[]));
     let created = leader.ask(CreateTopicsRequest { topics: vec![topic, other], ..Default::default() }).await;
     assert_eq!(created.topics[0].error_code, 0);
     until("the first node stores a record", async || write(http[0], "first").0 == 200).await;

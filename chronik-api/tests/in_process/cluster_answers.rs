@@ -33,26 +33,8 @@ async fn start_nodes() -> (TcpListener, Cluster) {
     (silent, nodes.await)
 }
 
-/// Creates a topic with these replicas for each partition. The first of each is the preferred leader.
 async fn create_topic(nodes: &Cluster, name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) {
-    let assignment = |(partition_index, nodes): (i32, &&[i32])| create_topics::CreatableReplicaAssignment {
-        partition_index,
-        broker_ids: nodes.to_vec(),
-    };
-    let config = |(name, value): &(&str, &str)| create_topics::CreatableTopicConfig {
-        name: (*name).into(),
-        value: Some((*value).into()),
-    };
-    let topic = create_topics::CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: (0..).zip(replicas).map(assignment).collect(),
-        configs: configs.iter().map(config).collect(),
-    };
-    let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let created = nodes.client(1).await.ask(request).await.topics.remove(0);
-    assert_eq!(created.error_code, 0, "{:?}", created.error_message);
+    nodes.client(1).await.create(assigned(name, replicas, configs)).await;
 }
 
 /// Repeats a request until the response is as expected, since brokers apply changes a little after the controller.

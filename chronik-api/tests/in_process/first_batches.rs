@@ -120,14 +120,7 @@ async fn the_leader_recognises_a_new_id_of_another_broker() {
     let brokers = crate::new_leader::three(home.path()).await;
     let (mut leader, mut other) = (Client::to(&brokers[0]).await, Client::to(&brokers[1]).await);
     let older = new_producer(&mut other).await;
-    let topic = |name: &str| create_topics::CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![create_topics::CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1] }],
-        ..Default::default()
-    };
-    let topics = vec![topic("a"), topic("b")];
+    let topics = vec![assigned("a", &[&[1]], &[]), assigned("b", &[&[1]], &[])];
     let request = create_topics::CreateTopicsRequest { topics, timeout_ms: 60_000, ..Default::default() };
     assert!(other.ask(request).await.topics.iter().all(|created| created.error_code == 0));
     let knows = async |client: &mut Client, count| {

@@ -136,17 +136,7 @@ async fn a_new_leader_ends_the_wait() {
     let home = tempfile::tempdir().expect("a directory");
     let brokers = crate::new_leader::three(home.path()).await;
     let mut other = Client::to(&brokers[0]).await;
-    let assignment =
-        |partition_index| create_topics::CreatableReplicaAssignment { partition_index, broker_ids: vec![1, 2] };
-    let topic = create_topics::CreatableTopic {
-        name: "t".into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: (0..PARTITIONS).map(assignment).collect(),
-        ..Default::default()
-    };
-    let created = other.ask(create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await;
-    assert_eq!(created.topics[0].error_code, 0);
+    other.create(assigned("t", &[&[1, 2][..]; PARTITIONS as usize], &[])).await;
     until("node 1 leads", async || other.offset_at(7, "t", -1).await.error_code == 0).await;
     let partitions = vec![ReassignablePartition { partition_index: 5, replicas: Some(vec![2, 1]) }];
     let topics = vec![ReassignableTopic { name: "t".into(), partitions }];

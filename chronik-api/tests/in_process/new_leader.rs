@@ -20,24 +20,13 @@ async fn a_produce_request_to_the_wrong_broker_returns_the_leader_and_its_addres
     let home = tempfile::tempdir().expect("a directory");
     let brokers = three(home.path()).await;
     let mut client = Client::to(&brokers[0]).await;
-    let assignment =
-        |(partition_index, node)| create_topics::CreatableReplicaAssignment { partition_index, broker_ids: vec![node] };
-    let topic = create_topics::CreatableTopic {
-        name: "t".into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: (0..).zip([2, 1, 2]).map(assignment).collect(),
-        ..Default::default()
-    };
-    let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-    let created = client.ask(request).await.topics.remove(0);
-    assert_eq!(created.error_code, 0, "{:?}", created.error_message);
+    let topic_id = client.create(assigned("t", &[&[2], &[1], &[2]], &[])).await;
 
     let produce = |version: i16| {
         let mut request = produce_to("t", 1, sealed(batch(&["v"])));
         let data = &mut request.topic_data[0];
         if version >= 13 {
-            (data.name, data.topic_id) = ("".into(), created.topic_id);
+            (data.name, data.topic_id) = ("".into(), topic_id);
         }
         let one = data.partition_data.remove(0);
         data.partition_data = (0..3).map(|index| produce::PartitionProduceData { index, ..one.clone() }).collect();

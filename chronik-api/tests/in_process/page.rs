@@ -525,18 +525,7 @@ async fn show_cluster(tls: ServerTls) {
     let mut ids = Vec::new();
     for (node, broker) in (1..).zip(&brokers) {
         let mut client = Client::to(broker).await;
-        let assignment = create_topics::CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![node] };
-        let topic = create_topics::CreatableTopic {
-            name: format!("on-{node}").into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: vec![assignment],
-            ..Default::default()
-        };
-        let request = create_topics::CreateTopicsRequest { topics: vec![topic], ..Default::default() };
-        let created = client.ask(request).await.topics.remove(0);
-        assert_eq!(created.error_code, 0);
-        ids.push(created.topic_id);
+        ids.push(client.create(assigned(&format!("on-{node}"), &[&[node]], &[])).await);
         let end = tokio::time::Instant::now() + TIMEOUT;
         while client.produce(&format!("on-{node}"), 1, sealed(batch(&["a", "b"]))).await.error_code != 0 {
             assert!(tokio::time::Instant::now() < end, "no record was written in time");

@@ -4,7 +4,7 @@ use super::removed::kill;
 use crate::isolation::nodes::Nodes;
 use chronik_kit::http::Request;
 use chronik_kit::ports::free_port;
-use chronik_proto_kafka::api::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
+use chronik_proto_kafka::api::create_topics::CreateTopicsRequest;
 use chronik_proto_kafka::api::metadata::MetadataRequest;
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -36,13 +36,7 @@ impl Site {
 
     /// Creates `t` with these replicas of each partition.
     async fn create(&self, replicas: &[&[i32]]) {
-        let assignments = (0..)
-            .zip(replicas)
-            .map(|(partition_index, nodes)| CreatableReplicaAssignment { partition_index, broker_ids: nodes.to_vec() })
-            .collect();
-        let name = "t".into();
-        let topic =
-            CreatableTopic { name, num_partitions: -1, replication_factor: -1, assignments, ..Default::default() };
+        let topic = crate::broker::assigned("t", replicas, &[]);
         let create = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
         assert_eq!(self.nodes.client(1).await.ask(create).await.topics[0].error_code, 0);
         self.wait_for_leader(1, 0, replicas[0][0]);

@@ -134,17 +134,7 @@ async fn a_new_leader_refuses_sequences_of_an_ended_transaction() {
     .await;
     // The coordinator's node follows, and then leads.
     let leader = coordinator % 3 + 1;
-    let broker_ids = vec![leader, coordinator];
-    let topic = create_topics::CreatableTopic {
-        name: "orders".into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![create_topics::CreatableReplicaAssignment { partition_index: 0, broker_ids }],
-        configs: vec![create_topics::CreatableTopicConfig {
-            name: "min.insync.replicas".into(),
-            value: Some("1".into()),
-        }],
-    };
+    let topic = crate::broker::assigned("orders", &[&[leader, coordinator]], &[("min.insync.replicas", "1")]);
     let request = create_topics::CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
     assert_eq!(client.ask(request).await.topics[0].error_code, 0);
     let [leader, coordinator] = [leader, coordinator].map(|node| node as usize - 1);

@@ -1,7 +1,7 @@
 //! Requests that get one page.
 
 use super::*;
-use crate::broker::{batch_at, now_ms, run, until};
+use crate::broker::{assigned, batch_at, now_ms, run, until};
 use crate::cluster::configs;
 use crate::producer::{Producer, Protocol, all_ended};
 use base64::Engine;
@@ -355,16 +355,7 @@ async fn any_node_continues_and_no_partition_waits_for_a_busy_one() {
     let mut nodes = futures_util::future::join_all(configs.into_iter().map(run)).await;
     // Partition 0 stays empty, so its leader would always be asked first.
     let leaders = [1, 1, 2, 1, 3];
-    let assignment =
-        |(partition_index, node)| create_topics::CreatableReplicaAssignment { partition_index, broker_ids: vec![node] };
-    let assignments = (0..).zip(leaders).map(assignment).collect();
-    let topic = create_topics::CreatableTopic {
-        name: "t".into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments,
-        ..Default::default()
-    };
+    let topic = assigned("t", &leaders.each_ref().map(std::slice::from_ref), &[]);
     let create = create_topics::CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };
     assert_eq!(Client::to(&nodes[0]).await.ask(create).await.topics[0].error_code, 0);
     for (partition, leader) in (0..).zip(leaders).skip(1) {

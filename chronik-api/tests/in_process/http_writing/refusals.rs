@@ -1,6 +1,7 @@
 //! Each route refuses the same callers in the same way, on the leader of its topic and on another node.
 
 use super::*;
+use crate::broker::assigned;
 use crate::cluster::{configs, loopback, start_all};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -10,7 +11,6 @@ use chronik_core::security::{Operation, Principal, ScramMechanism};
 use chronik_proto_kafka::Secret;
 use chronik_proto_kafka::api::alter_user_scram_credentials::*;
 use chronik_proto_kafka::api::create_acls::{AclCreation, CreateAclsRequest};
-use chronik_proto_kafka::api::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 use chronik_proto_kafka::api::metadata::MetadataRequest;
 use std::io::BufReader;
 use std::net::TcpStream;
@@ -83,13 +83,7 @@ async fn cluster(home: &Path, needs_login: bool) -> Vec<Running> {
         let creations = describe.into_iter().chain([operation]).map(allow).collect();
         assert_eq!(admin.ask(CreateAclsRequest { creations }).await.results[0].error_code, 0);
     }
-    let assignments = vec![CreatableReplicaAssignment { partition_index: 0, broker_ids: vec![1] }];
-    let topic =
-        CreatableTopic { name: "t".into(), num_partitions: -1, replication_factor: -1, assignments, configs: vec![] };
-    assert_eq!(
-        admin.ask(CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await.topics[0].error_code,
-        0
-    );
+    admin.create(assigned("t", &[&[1]], &[])).await;
     for node in &nodes {
         let mut client = Client::to(node).await;
         until("the node knows the topic", async || topics(&mut client).await == ["t"]).await;

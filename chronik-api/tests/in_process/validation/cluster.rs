@@ -3,9 +3,6 @@
 use super::*;
 use crate::cluster::{configs, start_all};
 use chronik_api::config::Millis;
-use chronik_proto_kafka::api::create_topics::{
-    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
 use std::path::Path;
 
 async fn start_three(home: &Path, session: Millis) -> Vec<Running> {
@@ -18,16 +15,8 @@ async fn start_three(home: &Path, session: Millis) -> Vec<Running> {
 
 /// Creates a topic whose first replica is on the client's node, and waits until it is served.
 async fn create(client: &mut Client, name: &str, broker_ids: Vec<i32>, mode: &str) {
-    let config = |(name, value): (&str, &str)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) };
-    let topic = CreatableTopic {
-        name: name.into(),
-        num_partitions: -1,
-        replication_factor: -1,
-        assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids }],
-        configs: [(VALUES, "full"), (MODE, mode), ("min.insync.replicas", "1")].map(config).into(),
-    };
-    let created = client.ask(CreateTopicsRequest { topics: vec![topic], ..Default::default() }).await.topics.remove(0);
-    assert_eq!(created.error_code, 0, "{created:?}");
+    let configs = [(VALUES, "full"), (MODE, mode), ("min.insync.replicas", "1")];
+    client.create(crate::broker::assigned(name, &[&broker_ids], &configs)).await;
     until("the topic is served", async || client.offset_at(7, name, -1).await.error_code == 0).await;
 }
 

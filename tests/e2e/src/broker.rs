@@ -4,8 +4,9 @@
 //! failed, the broker's log is printed.
 
 use chronik_kit::broker::{Process, read_log};
-use chronik_kit::http::Request;
+use chronik_kit::http::{Request, Response};
 use std::ffi::OsString;
+use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus};
 use std::time::Duration;
@@ -158,7 +159,7 @@ impl Broker {
 
     /// A response of the admin port, head and body. `None` if the port does not respond.
     pub fn http(&self, path: &str) -> Option<String> {
-        Some(Request::get(path).send(self.admin()).ok()?.to_string())
+        Some(get(self.admin(), self.data(), path, Duration::from_mins(1))?.to_string())
     }
 
     /// `kill -9`.
@@ -198,5 +199,15 @@ impl Drop for Broker {
             let log = read_log(&self.log_path(), LOG_SHOWN_BYTES);
             eprintln!("-- the broker's log:\n{log}\n-- end of the broker's log");
         }
+    }
+}
+
+/// Asks an admin port. Sends the key of the page in the data directory if the route needs it.
+pub(crate) fn get(admin: impl ToSocketAddrs, data: &Path, path: &str, limit: Duration) -> Option<Response> {
+    let ask = |headers: &str| Request::get(path).headers(headers).timeout(limit).send(&admin).ok();
+    let answer = ask("")?;
+    match std::fs::read_to_string(data.join("page.key")) {
+        Ok(key) if answer.status == 401 => ask(&format!("Authorization: Bearer {}", key.trim())),
+        _ => Some(answer),
     }
 }

@@ -1,10 +1,9 @@
 //! Several brokers as one cluster. Each is a process that can be killed, paused, stopped and restarted.
 
-use crate::broker::{binary, free_port};
+use crate::broker::{binary, free_port, get};
 use crate::disk::Disk;
 use crate::relay::{Network, Ports};
 use chronik_kit::broker::{Process, is_ready, read_log};
-use chronik_kit::http::{Request, Response};
 use rustix::process::Signal;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -16,6 +15,8 @@ use tempfile::TempDir;
 
 /// Much longer than any of these operations takes, even if the machine is blocked for a minute. Only a hang exceeds it.
 pub const TIMEOUT: Duration = Duration::from_secs(600);
+/// The time for a response of an admin port.
+const HTTP_LIMIT: Duration = Duration::from_secs(5);
 /// Bytes at the end of each log that are printed when a test fails.
 const LOG_SHOWN_BYTES: usize = 6 * 1024;
 
@@ -457,18 +458,7 @@ impl Cluster {
 
     /// A response of a node's admin port, head and body. `None` if the port does not respond.
     pub fn http(&self, id: usize, path: &str) -> Option<String> {
-        Some(self.get(id, path)?.to_string())
-    }
-
-    /// Sends the key of the page if the route needs it.
-    fn get(&self, id: usize, path: &str) -> Option<Response> {
-        let ask =
-            |headers: &str| Request::get(path).headers(headers).timeout(Duration::from_secs(5)).send(self.admin(id));
-        let answer = ask("").ok()?;
-        match std::fs::read_to_string(self.data(id).join("page.key")) {
-            Ok(key) if answer.status == 401 => ask(&format!("Authorization: Bearer {}", key.trim())).ok(),
-            _ => Some(answer),
-        }
+        Some(get(self.admin(id), &self.data(id), path, HTTP_LIMIT)?.to_string())
     }
 
     pub fn is_ready(&self, id: usize) -> bool {
@@ -477,7 +467,7 @@ impl Cluster {
 
     /// A node's view of the cluster, as JSON.
     pub fn status(&self, id: usize) -> Option<Value> {
-        serde_json::from_str(&self.get(id, "/cluster")?.body).ok()
+        serde_json::from_str(&get(self.admin(id), &self.data(id), "/cluster", HTTP_LIMIT)?.body).ok()
     }
 
     /// The transports of a plane's links, in the order of their nodes, as one node sees them.

@@ -3,6 +3,7 @@
 use super::*;
 use crate::executable::Run;
 use chronik_kit::http::Request;
+#[cfg(target_os = "linux")]
 use chronik_kit::ports::free_port;
 use std::os::unix::fs::PermissionsExt;
 
@@ -169,6 +170,7 @@ fn a_mirror_of_a_protected_topic_is_refused_or_named_until_the_user_chooses() {
 }
 
 /// Logs `ann` in to the console of node 1, and returns what asks for the status of a request with her session.
+#[cfg(target_os = "linux")]
 fn session(nodes: &Nodes, port: u16) -> impl Fn() -> (u16, String) + use<> {
     nodes.run("user create ann --new-password-file -", "password");
     let headers = format!("origin: https://localhost:{port}\nx-chronik-release: {}", env!("CARGO_PKG_VERSION"));
@@ -182,6 +184,7 @@ fn session(nodes: &Nodes, port: u16) -> impl Fn() -> (u16, String) + use<> {
     }
 }
 
+#[cfg(target_os = "linux")]
 fn console_keys(port: u16) -> String {
     format!(
         "kafka.name = 'open'\n\

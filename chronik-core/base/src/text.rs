@@ -223,7 +223,7 @@ mod tests {
         }
         assert_eq!(read(b" # f\xfcr\na").as_deref(), Ok(" # f\u{fffd}r\na"));
         assert_eq!(read(b"# f\xfcr\nb\xfc"), Err(NotText { line: 2 }));
-        assert_eq!(read(&little[..little.len() - 1]), Err(NotText { line: 2 }));
+        assert_eq!(read(b"\xff\xfea\0\n\0b"), Err(NotText { line: 2 }));
         assert_eq!(read(b"a\0b\0c\0\n\0"), Err(NotText { line: 1 }));
         assert_eq!(read(b"").as_deref(), Ok(""));
     }

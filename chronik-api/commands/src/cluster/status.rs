@@ -157,7 +157,8 @@ fn older_releases(Status { cluster, upgrade, .. }: &Status) -> Vec<i32> {
 
 fn show_in_sync(Cluster { not_in_sync, partitions, .. }: &Cluster, out: &mut dyn Write) -> io::Result<()> {
     let lacks = |it: &NotInSync| it.replicas.iter().any(|node| !it.adding.contains(node) && !it.in_sync.contains(node));
-    let (behind, moving): (Vec<_>, Vec<_>) = not_in_sync.iter().partition(|it| it.leader.is_none() || lacks(it));
+    let (behind, moving): (Vec<_>, Vec<_>) =
+        not_in_sync.iter().partition(|it| it.adding.is_empty() || it.leader.is_none() || lacks(it));
     if !moving.is_empty() {
         writeln!(out, "Replicas are being added to {} of {partitions} partitions.", moving.len())?;
     }

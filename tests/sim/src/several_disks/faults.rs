@@ -7,6 +7,7 @@ use crate::rng::Rng;
 use crate::simulation::Simulation;
 use chronik_core::disks::DiskState;
 use chronik_core::ids::NodeId;
+use chronik_core::partition::removed;
 use chronik_replicas::engines::disks::{IDENTITY_FILE, decode_identity, recorded_counters};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -63,7 +64,7 @@ pub(crate) fn is_outdated(copy: &SimDisk, data_dir: &SimDisk) -> bool {
 /// The names of the logs on a disk.
 pub(super) fn logs_on(disk: &SimDisk) -> BTreeSet<String> {
     let folders = disk.files().into_iter().filter_map(|path| Some(path.parent()?.to_str()?.to_owned()));
-    folders.filter(|name| name.contains('-') && !name.contains('.')).collect()
+    folders.filter(|name| name.contains('-') && !name.contains('.') && name != removed::DIRECTORY).collect()
 }
 
 impl Simulation {

@@ -328,6 +328,9 @@ async fn the_progress_of_a_compaction_is_not_used_for_another_log() {
     node.log.put("a").await;
     node.move_to("two").await;
     node.log.compact(chosen).await;
+    let checkpointer = &node.log.partition.checkpointer;
+    let progress = checkpointer.compacted(checkpointer.truncations()).await.expect("it is readable");
+    assert_eq!(progress.map(|it| it.upto), Some(Offset::ZERO));
     for key in ["b", "c", "e"] {
         node.log.put(key).await;
         node.log.compact_all().await;

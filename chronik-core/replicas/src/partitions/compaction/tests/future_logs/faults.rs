@@ -101,10 +101,12 @@ async fn the_bytes_that_are_compared_after_a_kill_are_reported() {
 #[tokio::test]
 async fn segments_of_a_copy_are_not_merged_without_a_limit() {
     let keys: Vec<char> = ('A'..='Z').chain('a'..='z').collect();
-    let node = Node::start(Disks::new(), wanted("one", None)).await;
+    // A segment takes three batches.
+    let wanted = |second| Assignment { segment_bytes: 2 * SEGMENT_BYTES, ..wanted("one", second) };
+    let node = Node::start(Disks::new(), wanted(None)).await;
     node.log.put(&String::from_iter(&keys[..2])).await;
     node.log.put(&String::from_iter(&keys[2..])).await;
-    node.set("one", moving()).await;
+    assert!(node.log.table.assign(vec![wanted(moving())]).await.is_empty());
     node.wait_until_equal().await;
     let copy = node.disks.log("two").await.expect("it exists");
     let segments = || copy.segmented().expect("it has segments").segments();

@@ -1,4 +1,5 @@
-//! A leader whose plug-in or client port does not work. The end-to-end tests have the faults of clocks, disks and links.
+//! A leader whose disk is slow, or whose plug-in or client port does not work. The end-to-end tests have the other faults of
+//! clocks, disks and links.
 
 use crate::executable::TIMEOUT;
 use crate::isolation::nodes::{ISOLATED, Nodes};
@@ -6,6 +7,10 @@ use chronik_core::problems::Kind;
 use rustix::io::Errno;
 use rustix::process::{Signal, kill_process};
 use std::fs;
+use std::io::Write;
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 /// Returns the leader of the topic `p`, which has one record.
 async fn started() -> (Nodes, usize) {
@@ -34,6 +39,61 @@ async fn a_leader_whose_plugin_hangs_hands_over() {
         assert!(matches!(killed, Ok(()) | Err(Errno::SRCH)), "{killed:?}");
     }
     nodes.ends(Kind::SlowStorage);
+}
+
+/// Waits until the partition of the topic `t` has these in-sync replicas.
+async fn wait_for_in_sync(nodes: &Nodes, expected: &[i32]) {
+    let began = Instant::now();
+    loop {
+        let mut in_sync = nodes.partition(1, "t").await.isr_nodes;
+        in_sync.sort_unstable();
+        if in_sync == expected {
+            return;
+        }
+        nodes.check_time(began, &format!("{expected:?} are in sync, not {in_sync:?}"));
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_node_with_a_slow_disk_is_in_sync_only_while_it_is_needed() {
+    let mut nodes = Nodes::new(3);
+    let library = nodes.path(1, "slow_sync.so");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/command/problems/slow_sync.c");
+    let compiled = Command::new("cc").args(["-shared", "-fPIC", source, "-o"]).arg(&library).status();
+    assert!(compiled.is_ok_and(|status| status.success()), "a C compiler named cc builds slow_sync.c");
+    nodes.environment = vec![("LD_PRELOAD", library)];
+    nodes.configure("", None);
+    nodes.start_all();
+    // With this minimum, the leader commits without waiting for a second replica.
+    nodes.run("topic create t --config min.insync.replicas=1", "");
+    let mut producer = nodes.command("produce t").stdin(Stdio::piped()).spawn().expect("it starts");
+    let (mut input, (stop, is_stopped)) = (producer.stdin.take().expect("piped"), mpsc::channel::<()>());
+    let writer = std::thread::spawn(move || {
+        let goes_on = || is_stopped.recv_timeout(Duration::from_millis(20)) == Err(mpsc::RecvTimeoutError::Timeout);
+        let lines = (0..).take_while(|_| goes_on()).map(|number| format!("{number}\n"));
+        lines.inspect(|line| input.write_all(line.as_bytes()).expect("it reads")).collect::<String>()
+    });
+
+    fs::write(nodes.path(3, "slow"), "").expect("written");
+    let problem = nodes.shows(1, Kind::SlowDisk, "Check that disk");
+    assert!(problem["what"].to_string().contains("Node 3: a sync of its data directory takes "), "{problem}");
+    wait_for_in_sync(&nodes, &[1, 2]).await;
+    for question in ["cluster health", "cluster health --can-stop 2"] {
+        nodes.wait(question, || nodes.try_run(question, "").is_ok());
+    }
+    assert!(nodes.process(2).terminate(TIMEOUT).is_some());
+    wait_for_in_sync(&nodes, &[1, 3]).await;
+    nodes.start(2);
+    wait_for_in_sync(&nodes, &[1, 2]).await;
+
+    fs::remove_file(nodes.path(3, "slow")).expect("removed");
+    nodes.ends(Kind::SlowDisk);
+    wait_for_in_sync(&nodes, &[1, 2, 3]).await;
+    drop(stop);
+    let written = writer.join().expect("no panic");
+    assert!(producer.wait().is_ok_and(|status| status.success()));
+    assert_eq!(nodes.records("t"), written);
 }
 
 #[tokio::test]

@@ -80,8 +80,9 @@ pub fn check<'a>(
             Ok(voters) => (voters, None),
             Err(why) => (known_voters(broker), Some(Reason::unknown_state(why))),
         };
-        let answer = |(node, NodeHealth { not_ready, failed_logs, unreachable, .. })| {
-            (node, NodeAnswer { not_ready, failed_logs, unreachable: unreachable.into_iter().map(NodeId).collect() })
+        let answer = |(node, NodeHealth { not_ready, failed_logs, unreachable, keeps_up, .. })| {
+            let unreachable = unreachable.into_iter().map(NodeId).collect();
+            (node, NodeAnswer { not_ready, failed_logs, unreachable, keeps_up })
         };
         let image = broker.metadata.image();
         let mut demotion_reasons =
@@ -128,7 +129,19 @@ fn own_health(broker: &Broker, readiness: &Readiness) -> NodeHealth {
             .filter(|node| broker.replicas.partitions.session(**node).is_none())
             .map(|node| node.0)
             .collect(),
+        keeps_up: keeps_up(broker),
     }
+}
+
+/// See [`NodeAnswer::keeps_up`].
+fn keeps_up(broker: &Broker) -> bool {
+    let known = broker.cluster.as_ref().map(|cluster| cluster.controller_client.demotion_reasons());
+    let image = broker.metadata.image();
+    known.is_some_and(|known| known.slow_disks().any(|node| node == broker.node))
+        && image.topics().all(|topic| {
+            let mut out = (0..).zip(&topic.partitions).filter(|(_, state)| health::lags(state, broker.node));
+            out.all(|(number, _)| broker.replicas.partitions.get(topic.id, number).is_some_and(|it| it.keeps_up()))
+        })
 }
 
 /// `None` if the node does not answer.
@@ -177,7 +190,8 @@ pub fn awaited_after_start(observed: &Observed) -> Option<String> {
         return None;
     }
     let Some(broker) = observed.broker() else { return Some("starting".into()) };
-    let awaited = health::awaited_after_start(&broker.metadata.image(), broker.node, &known_voters(broker));
+    let awaited =
+        health::awaited_after_start(&broker.metadata.image(), broker.node, &known_voters(broker), keeps_up(broker));
     observed.was_in_sync.fetch_or(awaited.is_none(), Ordering::Relaxed);
     awaited
 }

@@ -33,6 +33,9 @@ section! {
         /// For how long a node must be active again before its partitions return to it. Raise it if clients need longer to
         /// reach a node that has started, for example because DNS caches still have its former address.
         leader_return_delay_ms: Millis = Millis::seconds(10), 0..=3_600_000;
+        /// A node hands over its partitions if its writes and syncs take this much longer than those of its peers, and four
+        /// times as long.
+        slow_disk_ms: Millis = Millis(20), 1..=3_600_000;
         /// After an unclean stop, an election compares the logs of its candidates. It waits this long for those that
         /// do not answer. The partition has no leader meanwhile.
         log_comparison_timeout_ms: Millis = Millis::seconds(5), 1_000..=3_600_000;

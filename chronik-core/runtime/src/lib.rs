@@ -60,6 +60,10 @@ pub trait Platform: Send + Sync + 'static {
     fn slept(&self) -> Duration {
         Duration::ZERO
     }
+    /// The bytes that this process has read from disks and written to them. Zero if the system does not count them.
+    fn disk_bytes(&self) -> u64 {
+        0
+    }
     /// Completes at this time of the monotonic clock.
     fn sleep_until(&self, at: Monotonic) -> Work;
     fn spawn(&self, task: Work);
@@ -159,6 +163,11 @@ impl Runtime {
 
     pub fn monotonic(&self) -> Monotonic {
         self.own_now().monotonic
+    }
+
+    /// See [`Platform::disk_bytes`].
+    pub fn disk_bytes(&self) -> u64 {
+        self.0.platform.disk_bytes()
     }
 
     pub fn wall(&self) -> Timestamp {
@@ -352,6 +361,10 @@ impl Platform for Tokio {
 
     fn slept(&self) -> Duration {
         self.clock.slept()
+    }
+
+    fn disk_bytes(&self) -> u64 {
+        platform::disk_bytes()
     }
 
     fn sleep_until(&self, at: Monotonic) -> Work {

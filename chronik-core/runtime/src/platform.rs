@@ -1,5 +1,5 @@
-//! The calls that only Linux has, and what other systems do instead: priorities of threads, descriptors for events, and the
-//! time since the boot.
+//! The calls that only Linux has, and what other systems do instead: priorities of threads, descriptors for events, the
+//! time since the boot, and the traffic of disks.
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 mod linux;

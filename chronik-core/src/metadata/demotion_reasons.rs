@@ -8,6 +8,7 @@
 //! demotion reasons of all brokers in its answers. So each broker can name them, and the next controller starts with
 //! what its broker knows.
 
+use super::{Partition, TopicConfig};
 use crate::ids::NodeId;
 use crate::partition::in_sync::{InSyncCause, InSyncMove};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +22,7 @@ pub enum DemotionReason {
     Certificate,
     /// Its clock differs from those of most voters.
     Clock,
-    /// Its storage hangs, or is much slower than that of its peers.
+    /// Its storage hangs or takes seconds, unlike that of its peers.
     SlowStorage,
     /// Small packets pass between it and its peers, and large ones do not.
     LargePackets,
@@ -33,10 +34,12 @@ pub enum DemotionReason {
     NoDisk,
     /// Its own probes of its keytab or of its replay cache keep failing.
     Kerberos,
+    /// Its writes and syncs complete, but take much longer than those of its peers.
+    SlowDisk,
 }
 
 impl DemotionReason {
-    pub const ALL: [DemotionReason; 9] = [
+    pub const ALL: [DemotionReason; 10] = [
         Self::NoSpace,
         Self::Certificate,
         Self::Clock,
@@ -46,6 +49,7 @@ impl DemotionReason {
         Self::ReadErrors,
         Self::NoDisk,
         Self::Kerberos,
+        Self::SlowDisk,
     ];
 
     /// The name in metrics.
@@ -60,10 +64,11 @@ impl DemotionReason {
             DemotionReason::ReadErrors => "read_errors",
             DemotionReason::NoDisk => "no_disk",
             DemotionReason::Kerberos => "kerberos",
+            DemotionReason::SlowDisk => "slow_disk",
         }
     }
 
-    /// Whether the broker has found it by a comparison with its peers.
+    /// Whether the broker has found it by a comparison with its peers, and the cluster cannot rely on the broker.
     pub fn is_from_comparison(self) -> bool {
         (Self::Clock..=Self::ReadErrors).contains(&self)
     }
@@ -71,6 +76,11 @@ impl DemotionReason {
     /// Whether acknowledgements would wait for the broker, and its metadata may be late.
     pub fn impairs(self) -> bool {
         matches!(self, Self::SlowStorage | Self::LargePackets)
+    }
+
+    /// Whether the broker leaves the in-sync sets that do not need it.
+    pub fn delays_acknowledgements(self) -> bool {
+        self.impairs() || self == Self::SlowDisk
     }
 
     /// Whether another voter should be the controller.
@@ -120,11 +130,42 @@ impl DemotionReasons {
         self.has(node, |it| it != DemotionReason::Clock)
     }
 
-    /// The members of an in-sync set that are not impaired, if they are enough and one can lead. The others then leave the set,
-    /// and do not join it.
-    pub fn unimpaired(&self, in_sync: &[NodeId], in_sync_min: usize) -> Option<Vec<NodeId>> {
-        let left: Vec<_> = in_sync.iter().copied().filter(|node| !self.has(*node, DemotionReason::impairs)).collect();
-        (left.len() >= in_sync_min && left.iter().any(|node| !self.brokers.contains_key(node))).then_some(left)
+    /// Removes the impaired members from an in-sync set, if enough others remain and one of them can lead. Members with a slow
+    /// disk leave only if two others remain, also after a reassignment. One that is being added stays until that is complete.
+    pub(crate) fn shrink_in_sync(&self, state: &mut Partition, config: &TopicConfig) {
+        if self.brokers.is_empty() {
+            return;
+        }
+        let is_impaired = |node: &NodeId| self.has(*node, DemotionReason::impairs);
+        let is_slow = |node: &NodeId| self.has(*node, DemotionReason::delays_acknowledgements);
+        let without = |leaves: &dyn Fn(&NodeId) -> bool, count_min: usize| {
+            let left: Vec<_> = state.isr.iter().copied().filter(|node| !leaves(node)).collect();
+            (left.len() >= count_min && left.iter().any(|node| !self.brokers.contains_key(node))).then_some(left)
+        };
+        let in_sync_min = state.in_sync_min(config);
+        let completes = |left: &Vec<NodeId>| {
+            state.staying().filter(|node| left.contains(node) || state.adding.contains(node)).count()
+                >= in_sync_min.max(2)
+        };
+        let fast =
+            without(&|node| is_impaired(node) || is_slow(node) && !state.adding.contains(node), in_sync_min.max(2));
+        if let Some(left) = fast.filter(completes).or_else(|| without(&is_impaired, in_sync_min)) {
+            state.isr = left;
+        }
+    }
+
+    /// Whether the broker would stay in the in-sync set after it has joined it.
+    pub fn let_join(&self, node: NodeId, state: &Partition, config: &TopicConfig) -> bool {
+        let mut joined = state.clone();
+        joined.isr.extend((!state.isr.contains(&node)).then_some(node));
+        self.shrink_in_sync(&mut joined, config);
+        joined.isr.contains(&node)
+    }
+
+    /// The brokers whose disks are slow, and that are not impaired.
+    pub fn slow_disks(&self) -> impl Iterator<Item = NodeId> {
+        let has_slow_disk = self.brokers.iter().filter(|(_, own)| own.contains_key(&DemotionReason::SlowDisk));
+        has_slow_disk.map(|(node, _)| *node).filter(|node| !self.has(*node, DemotionReason::impairs))
     }
 
     /// Whether the broker should lead a partition with these available replicas.

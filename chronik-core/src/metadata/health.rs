@@ -21,6 +21,8 @@ pub struct NodeAnswer {
     pub failed_logs: usize,
     /// The nodes with which it has no replication session.
     pub unreachable: BTreeSet<NodeId>,
+    /// It has a slow disk, but its replicas outside the in-sync sets have all committed records.
+    pub keeps_up: bool,
 }
 
 /// Why the cluster cannot rely on a node.
@@ -60,6 +62,8 @@ pub struct Survey {
     pub voters: Vec<(NodeId, bool)>,
     /// Pairs of nodes without a replication session, the lower id first.
     pub cut_links: BTreeSet<(NodeId, NodeId)>,
+    /// The nodes with a slow disk that keep up. They join an in-sync set as soon as it needs them.
+    pub slow_disks: BTreeSet<NodeId>,
 }
 
 /// A partition, as the decisions need it.
@@ -143,6 +147,7 @@ impl Survey {
             nodes: all.map(|node| (node, trouble(node))).collect(),
             voters: voters.iter().map(|voter| (voter.0, runs_with(image, voter))).collect(),
             cut_links: links.collect(),
+            slow_disks: answers.iter().filter(|(_, answer)| answer.keeps_up).map(|(node, _)| *node).collect(),
         }
     }
 
@@ -152,7 +157,7 @@ impl Survey {
 
     /// Why the cluster is not healthy, or with `stopping`, why that node must not stop. Empty if the answer is yes.
     pub fn reasons(&self, partitions: &[Replicas<'_>], stopping: Option<NodeId>) -> Vec<Reason> {
-        let Some(node) = stopping else { return [self.of_nodes(None), of_partitions(partitions)].concat() };
+        let Some(node) = stopping else { return [self.of_nodes(None), self.of_partitions(partitions)].concat() };
         if !self.nodes.contains_key(&node) {
             let text =
                 format!("The cluster has no node {node}. It has {}.", nodes(&self.nodes.keys().copied().collect()));
@@ -205,8 +210,12 @@ impl Survey {
             if !keeps(state, stopping) && !state.isr.contains(&stopping) {
                 continue;
             }
-            let left: Vec<NodeId> =
-                state.isr.iter().copied().filter(|node| *node != stopping && self.works(*node)).collect();
+            let stays = |node: &NodeId| *node != stopping && self.works(*node);
+            let mut left: Vec<NodeId> = state.isr.iter().copied().filter(stays).collect();
+            // They cannot join without a leader.
+            if !left.is_empty() {
+                left.extend(self.slow_disks.iter().copied().filter(|node| lags(state, *node)).filter(stays));
+            }
             // Any of them may become the leader, so a replica counts if it reaches all others.
             let is_linked = |one: &&NodeId| left.iter().all(|other| !self.cut_links.contains(&link(**one, *other)));
             let needed = partition.in_sync_min.max(1);
@@ -232,18 +241,18 @@ impl Survey {
         };
         found.into_iter().rev().map(reason).collect()
     }
-}
 
-fn of_partitions(partitions: &[Replicas<'_>]) -> Vec<Reason> {
-    let find = |name, what: &str, is_so: fn(&Partition) -> bool| {
-        let names: Vec<String> = partitions.iter().filter(|it| is_so(it.state)).map(Replicas::name).collect();
-        (!names.is_empty()).then(|| Reason { name, text: format!("{} {what}.", have(&names)) })
-    };
-    let offline = find("no_leader", "no leader", |state| state.leader.is_none());
-    let behind = find("not_in_sync", "replicas that are not in sync", |state| {
-        state.replicas.iter().any(|node| lags(state, *node))
-    });
-    offline.into_iter().chain(behind).collect()
+    fn of_partitions(&self, partitions: &[Replicas<'_>]) -> Vec<Reason> {
+        let find = |name, what: &str, is_so: &dyn Fn(&Partition) -> bool| {
+            let names: Vec<String> = partitions.iter().filter(|it| is_so(it.state)).map(Replicas::name).collect();
+            (!names.is_empty()).then(|| Reason { name, text: format!("{} {what}.", have(&names)) })
+        };
+        let offline = find("no_leader", "no leader", &|state| state.leader.is_none());
+        let behind = find("not_in_sync", "replicas that are not in sync", &|state| {
+            state.replicas.iter().any(|node| lags(state, *node) && !self.slow_disks.contains(node))
+        });
+        offline.into_iter().chain(behind).collect()
+    }
 }
 
 /// Whether the node has a replica that is not just being added.
@@ -252,7 +261,7 @@ fn keeps(state: &Partition, node: NodeId) -> bool {
 }
 
 /// Whether the node keeps a replica that has yet to catch up with a leader.
-fn lags(state: &Partition, node: NodeId) -> bool {
+pub fn lags(state: &Partition, node: NodeId) -> bool {
     state.leader.is_some() && keeps(state, node) && !state.isr.contains(&node)
 }
 
@@ -264,7 +273,8 @@ fn runs_with(image: &Image, (node, directory): &Voter) -> bool {
 /// names no topic.
 ///
 /// A partition without a leader waits for other nodes, and so does not count. Neither does a replica that is being added.
-pub fn awaited_after_start(image: &Image, node: NodeId, voters: &[Voter]) -> Option<String> {
+/// `keeps_up`: see [`NodeAnswer::keeps_up`].
+pub fn awaited_after_start(image: &Image, node: NodeId, voters: &[Voter], keeps_up: bool) -> Option<String> {
     if !image.is_active(node) {
         return Some("this node is fenced or stopping".into());
     }
@@ -274,5 +284,6 @@ pub fn awaited_after_start(image: &Image, node: NodeId, voters: &[Voter]) -> Opt
     }
     let own = || image.topics().flat_map(|topic| &topic.partitions).filter(|state| keeps(state, node));
     let behind = own().filter(|state| lags(state, node)).count();
-    (behind > 0).then(|| format!("{behind} of the {} replicas of this node are not in sync yet", own().count()))
+    (behind > 0 && !keeps_up)
+        .then(|| format!("{behind} of the {} replicas of this node are not in sync yet", own().count()))
 }

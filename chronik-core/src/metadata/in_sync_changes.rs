@@ -51,6 +51,6 @@ fn why_left(before: &Image, after: &Image, log: LogId, is: &Partition, node: Nod
     } else if !broker.serves(log) {
         Some(InSyncCause::LogFailed)
     } else {
-        after.demotion_reasons().has(node, DemotionReason::impairs).then_some(InSyncCause::Impaired)
+        after.demotion_reasons().has(node, DemotionReason::delays_acknowledgements).then_some(InSyncCause::Impaired)
     }
 }

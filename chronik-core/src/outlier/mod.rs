@@ -3,7 +3,8 @@
 //!
 //! - [`clock`]: the time that a majority of the voters has reached.
 //! - [`downtime`]: the time of a single voter after a start.
-//! - [`storage`]: whether the node's storage hangs or is slow.
+//! - [`storage`]: whether the node's storage hangs, or takes seconds.
+//! - [`slow_disk`]: whether its writes and syncs take much longer than those of its peers.
 //! - [`release`]: when a leader must assume that it has been replaced.
 //! - `confirmation`: when a leader may assume that it has not been replaced.
 //! - `data_directory`: when a node reports its data directory, and when it stops.
@@ -13,11 +14,13 @@ pub mod confirmation;
 pub mod data_directory;
 pub mod downtime;
 pub mod release;
+pub mod slow_disk;
 pub mod storage;
 #[cfg(test)]
 mod tests;
 
 use crate::time::{Backoff, Monotonic, Timestamp};
+use slow_disk::DiskReport;
 use std::time::Duration;
 
 /// A report counts for this time. Nodes ask for one every second.
@@ -34,19 +37,27 @@ pub struct HealthSample {
     pub wall: Timestamp,
     /// Its longest recent wait for storage. `None` unless it has just tested its disk.
     pub storage_wait: Option<Duration>,
+    /// Waits for [`crate::metadata::features::RELEASE_0_6`].
+    pub disks: Option<DiskReport>,
 }
 
 impl HealthSample {
     pub fn to_bytes(self) -> Vec<u8> {
         let wait_ms = self.storage_wait.map_or(-1, millis);
-        [self.wall.0.to_be_bytes(), wait_ms.to_be_bytes()].concat()
+        let disks = self.disks.into_iter().flat_map(|it| [it.wait.as_micros() as u64, it.bytes_per_second]);
+        let fields = [self.wall.0.to_be_bytes(), wait_ms.to_be_bytes()].into_iter().chain(disks.map(u64::to_be_bytes));
+        fields.flatten().collect()
     }
 
     /// Later releases may add bytes.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let [wall, wait_ms, ..] = *bytes.as_chunks().0 else { return None };
+        let [wall, wait_ms, ref further @ ..] = *bytes.as_chunks().0 else { return None };
         let storage_wait = u64::try_from(i64::from_be_bytes(wait_ms)).ok().map(Duration::from_millis);
-        Some(Self { wall: Timestamp(i64::from_be_bytes(wall)), storage_wait })
+        let disks = further.first_chunk().map(|fields: &[_; 2]| {
+            let [wait_us, bytes_per_second] = fields.map(u64::from_be_bytes);
+            DiskReport { wait: Duration::from_micros(wait_us), bytes_per_second }
+        });
+        Some(Self { wall: Timestamp(i64::from_be_bytes(wall)), storage_wait, disks })
     }
 }
 

@@ -212,9 +212,13 @@ fn clients_are_turned_away_for_a_bounded_time() {
 #[test]
 fn reports_are_read_back() {
     for storage_wait in [None, Some(seconds(2))] {
-        let report = HealthSample { wall: Timestamp(7), storage_wait };
+        let report = HealthSample { wall: Timestamp(7), storage_wait, disks: None };
         assert_eq!(HealthSample::from_bytes(&[report.to_bytes(), vec![1]].concat()), Some(report));
         assert_eq!(HealthSample::from_bytes(&report.to_bytes()[1..]), None);
+        let disks = Some(DiskReport { wait: Duration::from_micros(2_500), bytes_per_second: 9 });
+        let longer = HealthSample { disks, ..report };
+        assert!(longer.to_bytes().starts_with(&report.to_bytes()));
+        assert_eq!(HealthSample::from_bytes(&[longer.to_bytes(), vec![1]].concat()), Some(longer));
     }
 }
 

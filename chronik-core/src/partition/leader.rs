@@ -247,7 +247,8 @@ impl<K> Leader<K> {
 
     /// Syncs records that have been unsynced for too long. To be called after each change and at the deadline.
     pub fn keep_time(&mut self, now: Monotonic) {
-        if self.flushing.keep_time(now, self.written_end, self.durable_end) {
+        let has_waited = self.replicas.end_wait_if_due(now);
+        if self.flushing.keep_time(now, self.written_end, self.durable_end) || has_waited {
             self.advance();
         }
     }
@@ -585,7 +586,8 @@ impl<K> Leader<K> {
             return None;
         }
         let due_at = self.replicas.due_at(self.source(self.bounds()), is_being_made);
-        due_at.into_iter().chain(self.sync_deadline()).min()
+        let awaits_until = self.replicas.awaited().map(|(_, until)| until);
+        due_at.into_iter().chain(self.sync_deadline()).chain(awaits_until).min()
     }
 
     /// The throttle delays records for this follower until then, unless the high watermark waits for the follower.

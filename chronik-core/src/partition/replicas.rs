@@ -26,6 +26,7 @@
 //! **`min.insync.replicas`.** The high watermark does not advance while the applied in-sync set is smaller.
 
 mod invariants;
+mod joining;
 mod tombstones;
 
 use super::checkpoint::Checkpoint;
@@ -119,6 +120,7 @@ pub struct Replicas {
     asked: Option<BTreeSet<NodeId>>,
     /// That request reports that all committed records are synced.
     asked_as_synced: bool,
+    joining: Option<joining::Joining>,
     followers: BTreeMap<NodeId, Replica>,
     pauses: PauseDetector,
     /// The last check has found the replicas settled, and no check was needed until shortly before the next one.
@@ -168,6 +170,7 @@ impl Replicas {
             partition_epoch: 0,
             asked: None,
             asked_as_synced: false,
+            joining: None,
             followers: BTreeMap::new(),
             pauses: PauseDetector::default(),
             was_settled: false,
@@ -181,7 +184,7 @@ impl Replicas {
         let Membership { replicas, in_sync, in_sync_min, partition_epoch } = membership;
         if partition_epoch != self.partition_epoch {
             // The partition has changed, so a request based on the old state is void.
-            self.asked = None;
+            (self.asked, self.joining) = (None, None);
         }
         self.partition_epoch = partition_epoch;
         self.followers.retain(|node, _| replicas.contains(node));
@@ -432,7 +435,9 @@ impl Replicas {
         if self.check_min_in_sync().is_err() {
             return None;
         }
-        let counted = self.in_sync.iter().chain(self.asked.iter().flatten()).filter(|node| **node != self.me);
+        let awaited = self.awaited().map(|(node, _)| node);
+        let others = self.asked.iter().flatten().chain(&awaited);
+        let counted = self.in_sync.iter().chain(others).filter(|node| **node != self.me);
         let end_of = |node: &NodeId| Some(self.followers.get(node)?.end(durability));
         // A replica that counts but is unknown has reported no records.
         Some(counted.map(|node| end_of(node).unwrap_or(Offset::ZERO)).min().map_or(own_end, |least| least.min(own_end)))
@@ -505,13 +510,21 @@ impl Replicas {
         if self.asked.is_some() {
             return None;
         }
+        let needed = log.high_watermark.max(self.epoch_start);
+        let lacks_sync = |(node, it): &(&NodeId, &Replica)| {
+            let is_candidate = !self.in_sync.contains(node) && it.stream.is_some() && !blocked.contains(node);
+            is_candidate && it.end(durability) < needed && needed <= it.written_end && may_join(**node)
+        };
+        if let Some(node) = self.followers.iter().find(lacks_sync).map(|(node, _)| *node) {
+            self.observe_joining(now, node, needed);
+        }
         let belongs = |node: &NodeId, replica: &Replica| {
             let is_blocked = blocked.contains(node);
             if self.in_sync.contains(node) {
                 let lag_max = if is_blocked { self.lag_max.min(LAG_MAX_IF_BLOCKED) } else { self.lag_max };
                 now.0.saturating_sub(replica.caught_up_at.0) <= lag_max
             } else {
-                let is_complete = replica.end(durability) >= log.high_watermark.max(self.epoch_start);
+                let is_complete = replica.end(durability) >= needed;
                 replica.stream.is_some() && is_complete && !is_blocked && may_join(*node)
             }
         };

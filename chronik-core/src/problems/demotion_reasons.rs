@@ -24,6 +24,7 @@ fn kind_of(reason: DemotionReason) -> Kind {
         DemotionReason::ReadErrors => Kind::ReadErrors,
         DemotionReason::NoDisk => Kind::DiskTakesNoReplicas,
         DemotionReason::Kerberos => Kind::SecurityFilesUnusable,
+        DemotionReason::SlowDisk => Kind::SlowDisk,
     }
 }
 
@@ -60,6 +61,7 @@ pub(super) fn find(facts: &Facts<'_>, found: &mut Vec<Problem>) {
                     Problem { todo: GIVE_A_DISK.to_owned(), ..problem }
                         .with_command(format!("chronik disk list {node}"))
                 }
+                DemotionReason::SlowDisk => Problem::of(kind, false, what),
                 _ => Problem::of(kind, true, what),
             });
         }

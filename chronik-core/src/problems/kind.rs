@@ -164,8 +164,12 @@ kinds! {
         "The clock of a node has jumped, or differs from those of other nodes. Or a single broker has not run for a day or more.",
         "If the clock of that machine is wrong, correct it, and check its time service. Until then the node uses the time of the voters.";
     SlowStorage: "slow_storage", Some("ChronikSlowStorage"),
-        "The storage of a node is much slower than that of its peers, or a write has waited for 20 s.",
+        "The storage of a node takes seconds, unlike that of its peers. Or a write has waited for 20 s.",
         "Check that disk or plug-in, and the kernel's log. The partitions return when it has recovered.";
+    SlowDisk: "slow_disk", Some("ChronikSlowDisk"),
+        "The writes and syncs of a node take much longer than those of its peers.",
+        "Check that disk, and what else uses it. The partitions return when it has recovered. To accept the difference, raise \
+         cluster.slow_disk_ms on that node.";
     LargePacketsLost: "large_packets_lost", Some("ChronikLargePacketsLost"),
         "Small packets of a node reach its peers, and large ones do not.",
         "Check the MTU of that machine and of the path to it. `chronik cluster check-links` tests all links.";

@@ -9,13 +9,13 @@ use crate::metadata::demotion_reasons::DemotionReason;
 use crate::words::{have, nodes, retained};
 use std::collections::BTreeSet;
 
-/// Running nodes that are impaired, or lack space for records or a replication connection to another one.
+/// Running nodes that are impaired or slow, or lack space for records or a replication connection to another one.
 fn blocked(facts: &Facts<'_>) -> BTreeSet<NodeId> {
     let full = facts
         .demotion_reasons
         .brokers
         .iter()
-        .filter(|(_, all)| all.keys().any(|it| *it == DemotionReason::NoSpace || it.impairs()));
+        .filter(|(_, all)| all.keys().any(|it| *it == DemotionReason::NoSpace || it.delays_acknowledgements()));
     let cut = facts.demotion_reasons.cut_links.iter().flat_map(|(one, other)| [*one, *other]);
     full.map(|(node, _)| *node).chain(cut).collect()
 }

@@ -26,6 +26,8 @@ crate::reports! {
         pub failed_logs: usize,
         /// The nodes with which it has no replication session.
         pub unreachable: Vec<i32>,
+        /// See [`health::NodeAnswer::keeps_up`].
+        pub keeps_up: bool,
     }
 }
 

@@ -9,7 +9,9 @@ use crate::rt::{DiskPace, SIMULATION};
 use crate::scenario::{Fault, Scenario};
 use crate::simulation::{Outcome, Simulation};
 use crate::trace::TraceOutput;
-use chronik_core::ids::{LogId, NodeId, Offset};
+use chronik_config::Durability;
+use chronik_core::ids::{LogId, NodeId, Offset, TopicId};
+use chronik_core::metadata::Partition;
 use chronik_core::metadata::demotion_reasons::DemotionReason;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,10 +19,13 @@ use std::time::Duration;
 const RULE: &str = "with one impaired node of three, nothing is deleted early and writes resume";
 /// Below the lag after which followers leave the in-sync sets anyway.
 const RESUMES_WITHIN: Duration = Duration::from_secs(20);
+/// For a slow disk. It includes the time until a node that has ended is fenced.
+const REACTS_WITHIN: Duration = Duration::from_secs(8);
 const LAG_MAX: Duration = Duration::from_secs(30);
 /// Between two writes of a producer.
 const PAUSE_MAX: Duration = Duration::from_millis(600);
 const YEAR_MS: i64 = 365 * 86_400_000;
+const SLUGGISH: DiskPace = DiskPace { least: Duration::from_millis(200), most: Duration::from_millis(300) };
 const SLOW: DiskPace = DiskPace { least: Duration::from_secs(2), most: Duration::from_secs(3) };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +34,7 @@ enum Impairment {
     ClockAheadAtStart,
     ClockBehind,
     SyncsHang,
-    SlowDisk,
+    SlowStorage,
     LargePacketsLost,
     CutOff,
     /// No node differs from its peers.
@@ -37,29 +42,32 @@ enum Impairment {
     /// On the other two nodes.
     WrongBits,
     SegmentsMissing,
+    /// Its syncs take a fraction of a second, several times and for a few seconds each.
+    FlappingDisk,
 }
 use Impairment::*;
 
-const ALL: [Impairment; 10] = [
+const ALL: [Impairment; 11] = [
     ClockAhead,
     ClockAheadAtStart,
     ClockBehind,
     SyncsHang,
-    SlowDisk,
+    SlowStorage,
     LargePacketsLost,
     CutOff,
     AllDisksSlow,
     WrongBits,
     SegmentsMissing,
+    FlappingDisk,
 ];
 
 impl Impairment {
     fn demotion_reason(self) -> Option<DemotionReason> {
         match self {
             ClockAhead | ClockAheadAtStart | ClockBehind => Some(DemotionReason::Clock),
-            SyncsHang | SlowDisk => Some(DemotionReason::SlowStorage),
+            SyncsHang | SlowStorage => Some(DemotionReason::SlowStorage),
             LargePacketsLost => Some(DemotionReason::LargePackets),
-            CutOff | AllDisksSlow | WrongBits | SegmentsMissing => None,
+            CutOff | AllDisksSlow | WrongBits | SegmentsMissing | FlappingDisk => None,
         }
     }
 }
@@ -76,8 +84,11 @@ pub(crate) fn run(seed: u64, trace_output: TraceOutput, reduction: &Reduction) -
     (node.scrubs, node.segment_bytes, node.tiny_bytes) =
         (matches!(impairment, WrongBits | SegmentsMissing), 1 << 10, None);
     // A simulated sync job waits first, and then covers all writes. Several jobs would hide the wait.
-    if impairment == SlowDisk {
+    if matches!(impairment, SlowStorage | FlappingDisk) {
         (node.engine.sync.threads, node.engine.sync.journal_bytes) = (1, 0);
+    }
+    if impairment == FlappingDisk {
+        (node.durability, scenario.produce_every) = (Durability::Fsync, Duration::from_millis(100));
     }
     let node = NodeId(rng.between(1, 3) as i32);
     let simulation = Simulation::of(scenario, rng, trace_output, None);
@@ -120,7 +131,7 @@ impl Simulation {
             ClockAhead | ClockAheadAtStart => self.sim.jump_wall(process, YEAR_MS),
             ClockBehind => self.sim.jump_wall(process, -YEAR_MS),
             SyncsHang => self.sim.hang_syncs(process, true),
-            SlowDisk => self.sim.set_pace(process, SLOW),
+            SlowStorage => self.sim.set_pace(process, SLOW),
             AllDisksSlow => self.running().iter().for_each(|node| self.sim.set_pace(node.context.process, SLOW)),
             LargePacketsLost => self.net.reachable().set_lossy(id, true),
             CutOff => others.flat_map(|other| [(id, other), (other, id)]).for_each(|(from, to)| self.net.cut(from, to)),
@@ -131,7 +142,36 @@ impl Simulation {
                 }
             }),
             SegmentsMissing => {}
+            FlappingDisk => self.sim.set_pace(process, SLUGGISH),
         }
+    }
+
+    /// Each time, the node leaves the in-sync sets that do not need it. It joins them when another node ends.
+    async fn check_flapping(&self, id: NodeId, topic: TopicId) -> Result<(), Violation> {
+        let other = NodeId(id.0 % 3 + 1);
+        let expect = async |what: &str, is_so: &dyn Fn(&Partition, usize) -> bool| {
+            self.sim.sleep(SIMULATION, REACTS_WITHIN).await;
+            let topic = self.image().and_then(|image| image.topic_by_id(topic).cloned());
+            match topic {
+                Some(it) if it.partitions.iter().all(|state| is_so(state, state.in_sync_min(&it.config))) => Ok(()),
+                _ => violation(RULE, format!("n{id} has a slow disk, and {what}: {topic:?}")),
+            }
+        };
+        for _ in 0..3 {
+            self.impair(id, FlappingDisk);
+            let is_out = |state: &Partition, min| state.leader != Some(id) && state.isr.contains(&id) == (min > 2);
+            expect("has not handed over", &is_out).await?;
+            if self.sim.roll(|rng| rng.once_in(2)) {
+                self.end(other, false, false, true);
+                expect("has not joined again", &|state, _| state.isr.contains(&id)).await?;
+                self.start(other);
+                self.sim.sleep(SIMULATION, REACTS_WITHIN).await;
+            }
+            let usual = DiskPace { least: Duration::from_micros(50), most: self.scenario.disk_most };
+            self.node(id).into_iter().for_each(|node| self.sim.set_pace(node.context.process, usual));
+            self.sim.sleep(SIMULATION, self.sim.roll(|rng| rng.span(Duration::ZERO, RESUMES_WITHIN))).await;
+        }
+        Ok(())
     }
 
     async fn check_impaired(self: Rc<Self>, id: NodeId, impairment: Impairment) -> Result<(), Violation> {
@@ -142,7 +182,11 @@ impl Simulation {
         self.sim
             .sleep(SIMULATION, self.sim.roll(|rng| rng.span(Duration::from_secs(4), Duration::from_secs(10))))
             .await;
-        self.impair(id, impairment);
+        if impairment == FlappingDisk {
+            self.check_flapping(id, topic).await?;
+        } else {
+            self.impair(id, impairment);
+        }
         self.sim.sleep(SIMULATION, RESUMES_WITHIN).await;
         let holds = |is_so: bool, what: String| if is_so { Ok(()) } else { violation(RULE, what) };
         let brokers = Vec::from_iter(self.running().iter().filter_map(|node| node.broker()));
@@ -150,9 +194,10 @@ impl Simulation {
         let known = known.map(|it| it.controller_client.demotion_reasons()).unwrap_or_default();
         let is_named = impairment.demotion_reason().is_none_or(|expected| known.has(id, |it| it == expected));
         let is_blamed = |node: &NodeId| known.has(*node, DemotionReason::is_from_comparison);
+        let is_quiet = impairment != AllDisksSlow || known.slow_disks().next().is_none();
         let blamed = Vec::from_iter(self.ids().into_iter().filter(is_blamed));
         holds(
-            is_named && blamed.len() == impairment.demotion_reason().iter().len(),
+            is_named && is_quiet && blamed.len() == impairment.demotion_reason().iter().len(),
             format!("the obstacles are {known:?}"),
         )?;
         let controls = self.node(id).is_some_and(|node| node.controls());

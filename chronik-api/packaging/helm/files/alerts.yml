@@ -123,8 +123,15 @@ groups:
         expr: chronik_leadership_obstacle{reason="slow_storage"} > 0 or chronik_storage_wait_seconds > 20
         labels: { severity: critical }
         annotations:
-          summary: "the storage of {{ $labels.instance }} hangs, or is much slower than that of other nodes"
+          summary: "the storage of {{ $labels.instance }} hangs or takes seconds, unlike that of other nodes"
           action: "check the disk or plug-in that `chronik cluster status` names, and the kernel's log"
+      - alert: ChronikSlowDisk
+        expr: chronik_leadership_obstacle{reason="slow_disk"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "the writes and syncs of {{ $labels.instance }} take much longer than those of other nodes"
+          action: "check the disk that `chronik cluster status` names, and what else uses it"
       - alert: ChronikLargePacketsLost
         expr: chronik_leadership_obstacle{reason="large_packets"} > 0
         labels: { severity: critical }

@@ -43,6 +43,7 @@ const TESTS: &[(Kind, &str, &str)] = &[
     (Kind::MaintenanceFails, "problems/storage", "a_failing_move_is_named_until_its_cause_is_removed"),
     (Kind::TooManyProducers, "problems/clients", "refused_producers_are_named_until_the_former_ones_expire"),
     (Kind::SlowStorage, "impaired", "a_leader_whose_plugin_hangs_hands_over"),
+    (Kind::SlowDisk, "impaired", "a_node_with_a_slow_disk_is_in_sync_only_while_it_is_needed"),
     (Kind::ClientPortUnreachable, "impaired", "a_node_with_a_wrong_advertised_port_hands_over"),
     (Kind::ReadErrors, "impaired", "a_leader_whose_reads_fail_hands_over"),
     (Kind::RecordsDamaged, "repairs", "records_without_an_intact_copy_are_named_until_they_are_given_up"),

@@ -73,8 +73,8 @@ pub async fn run(
             let log = partition.id();
             let may_join = |follower| {
                 eligible.get(&follower).is_some_and(|broker| broker.serves(log))
-                    && (!demotion_reasons.has(follower, DemotionReason::impairs)
-                        || needs_impaired(&image, &demotion_reasons, log))
+                    && (!demotion_reasons.has(follower, DemotionReason::delays_acknowledgements)
+                        || is_needed(&image, &demotion_reasons, log, follower))
             };
             if let Some(mut in_sync_request) = partition.next_in_sync_request(&blocked, may_join) {
                 in_sync_request.moves.iter_mut().for_each(|moved| demotion_reasons.explain(moved));
@@ -164,12 +164,10 @@ pub async fn run(
     }
 }
 
-/// Whether the partition would have too few in-sync replicas without those of impaired brokers.
-fn needs_impaired(image: &Image, demotion_reasons: &DemotionReasons, log: LogId) -> bool {
+/// Whether the partition needs this replica in its in-sync set, although its broker delays acknowledgements.
+fn is_needed(image: &Image, demotion_reasons: &DemotionReasons, log: LogId, node: NodeId) -> bool {
     let known = image.topic_by_id(log.topic).zip(image.partition(log.topic, log.partition));
-    known.is_some_and(|(topic, state)| {
-        demotion_reasons.unimpaired(&state.isr, state.in_sync_min(&topic.config)).is_none()
-    })
+    known.is_some_and(|(topic, state)| demotion_reasons.let_join(node, state, &topic.config))
 }
 
 /// The partitions that this node leads, and whose change to `fsync` is not complete.

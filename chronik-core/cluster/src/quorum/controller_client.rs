@@ -16,6 +16,7 @@ use chronik_core::metadata::demotion_reasons::{DemotionReason, DemotionReasons};
 use chronik_core::metadata::raft::Role;
 use chronik_core::metadata::requests::{Answer, Request, RequestError};
 use chronik_core::outlier::confirmation::{Confirmation, Followers, Standing};
+use chronik_core::outlier::slow_disk::DiskTimes;
 use chronik_core::raft_transport::Message;
 use chronik_core::time::Monotonic;
 use chronik_proto_cluster::frames::ASK_CONTROLLER;
@@ -81,6 +82,8 @@ pub struct ControllerClient {
     pub(super) confirmation: Mutex<Confirmation>,
     /// The longest wait of this node's replicas for their logs.
     pub storage_wait: Mutex<Option<Wait>>,
+    /// The waits that have ended, here and on the peers.
+    pub disk_times: Mutex<DiskTimes>,
     /// The error of the tests of the data directory.
     pub data_directory_error: Mutex<Option<String>>,
     /// On the controller: until when no leadership returns to a broker, because it has damaged replicas.
@@ -115,6 +118,7 @@ impl ControllerClient {
             answered_at: Mutex::default(),
             confirmation: Mutex::default(),
             storage_wait: Mutex::default(),
+            disk_times: Mutex::default(),
             data_directory_error: Mutex::default(),
             damaged_until: Mutex::default(),
             lagging: Mutex::default(),

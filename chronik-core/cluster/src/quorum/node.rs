@@ -189,6 +189,8 @@ pub struct Parts {
     pub replace_after: Duration,
     /// How long expiry ignores a jump of the only voter's clock.
     pub jump_hold: Duration,
+    /// `cluster.slow_disk_ms`
+    pub slow_disk_threshold: Duration,
     pub metrics: Arc<Metrics>,
     /// Observes the metadata, in the simulator.
     pub observer: Option<Arc<dyn Observer>>,

@@ -202,6 +202,7 @@ pub fn open(
             replaces: opening.replace,
             replace_after: config.cluster.replace_after_ms.duration(),
             jump_hold: config.topics.undo_ms.duration(),
+            slow_disk_threshold: config.cluster.slow_disk_ms.duration(),
             metrics: opening.metrics,
             observer: opening.observer,
         })?;

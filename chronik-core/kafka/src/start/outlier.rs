@@ -63,19 +63,21 @@ pub(super) fn spawn(broker: &Arc<Broker>, turns_away: watch::Sender<bool>) -> Ve
             restarting(broker, "clock", |it| {
                 it.runtime.clone().watch_own_clock(it.node, it.config.topics.undo_ms.duration())
             }),
-            restarting(broker, "storage waits", |it| waits::run(it.replicas.partitions.clone(), |_| false)),
+            restarting(broker, "storage waits", |it| waits::run(it.replicas.partitions.clone(), |_, _| false)),
         ];
     };
     let client = cluster.controller_client.clone();
     let report_wait = {
         let (client, table) = (client.clone(), broker.replicas.partitions.clone());
-        move |wait| {
+        move |wait, ended| {
             *lock(&client.data_directory_error) = match table.totals().data_directory.fault() {
                 Some(Fault::Failing(why)) => Some(why),
                 Some(Fault::Full) | None => None,
             };
             *lock(&client.storage_wait) = wait;
-            client.own_demotion_reasons.has(|it| it == DemotionReason::SlowStorage)
+            let (now, total_bytes) = (table.runtime().monotonic(), table.runtime().disk_bytes());
+            lock(&client.disk_times).record(now, ended, total_bytes);
+            client.own_demotion_reasons.has(|it| matches!(it, DemotionReason::SlowStorage | DemotionReason::SlowDisk))
         }
     };
     let release = Arc::new(ReleaseTask {

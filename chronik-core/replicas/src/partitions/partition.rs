@@ -326,7 +326,7 @@ impl Partition {
                 let since = since.checked_sub(passed).unwrap_or(since);
                 self.ack_sampler.update(leader, self.context.node, since);
             }
-            self.observe(&driver);
+            self.observe(&mut driver);
             (result, self.send(driver.take_host_effects()), is_visible, driver.deadline())
         };
         self.run_effects(outward, is_visible);
@@ -335,7 +335,7 @@ impl Partition {
     }
 
     /// Called under the driver's lock.
-    fn observe(&self, driver: &PartitionDriver<Waiter>) {
+    fn observe(&self, driver: &mut PartitionDriver<Waiter>) {
         self.listed.update(driver, &self.closed);
         if let Some(observer) = &self.observer {
             observer.changed(driver.status());

@@ -58,3 +58,10 @@ pub fn since_boot() -> Duration {
     unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
     Duration::new(now.tv_sec.try_into().unwrap_or(0), now.tv_nsec.try_into().unwrap_or(0))
 }
+
+/// See [`crate::Platform::disk_bytes`]. Reads that the page cache serves do not count.
+pub fn disk_bytes() -> u64 {
+    let counters = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+    let values = counters.lines().filter_map(|it| it.strip_prefix("read_bytes: ").or(it.strip_prefix("write_bytes: ")));
+    values.filter_map(|value| value.parse::<u64>().ok()).sum()
+}

@@ -12,3 +12,8 @@ pub fn lower_priority() {}
 pub fn since_boot() -> std::time::Duration {
     rustix::time::clock_gettime(rustix::time::ClockId::Monotonic).try_into().unwrap_or_default()
 }
+
+/// See [`crate::Platform::disk_bytes`].
+pub fn disk_bytes() -> u64 {
+    0
+}

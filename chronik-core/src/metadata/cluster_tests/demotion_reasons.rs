@@ -173,3 +173,40 @@ fn an_impaired_leader_expects_a_successor_with_a_wrong_clock() {
         assert_eq!(doubt.concerns(&cluster.image, &demotion_reasons, NodeId(1), log, &[]), takes_over, "{reason:?}");
     }
 }
+
+#[test]
+fn a_broker_with_a_slow_disk_leaves_the_in_sync_sets_that_keep_two_others() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let min = |count| [("min.insync.replicas", count)];
+    let logs = [
+        cluster.one(&[1, 2, 3], &min("1")),
+        cluster.one(&[1, 2, 3], &min("2")),
+        cluster.one(&[1, 2, 3], &min("3")),
+        cluster.one(&[1, 2], &min("1")),
+    ];
+    let reason = |node, reason| (NodeId(node), [(reason, String::new())].into());
+    let mut known = DemotionReasons { brokers: [reason(1, DemotionReason::SlowDisk)].into(), ..Default::default() };
+    cluster.image.set_demotion_reasons(Arc::new(known.clone()));
+    assert_eq!(cluster.carry_out(hand_over_leaders(&cluster.image, 100)), 4);
+    let has_slow_one = |log| (cluster.leader(log), cluster.state(log).isr.contains(&NodeId(1)));
+    assert_eq!(logs.map(has_slow_one), [(2, false), (2, false), (2, true), (2, true)]);
+    assert_eq!(cluster.carry_out(hand_over_leaders(&cluster.image, 100)), 0, "the decision is stable");
+
+    let created = cluster.one(&[1, 2, 3], MIN_2);
+    assert_eq!(cluster.state(created).isr, [NodeId(2), NodeId(3)]);
+
+    let config = cluster.image.topic_by_id(logs[0].topic).expect("it exists").config.clone();
+    let ids = |nodes: &[i32]| Vec::from_iter(nodes.iter().copied().map(NodeId));
+    let state =
+        |replicas: &[i32], isr: &[i32]| Partition { replicas: ids(replicas), isr: ids(isr), ..Default::default() };
+    let joins = |state: Partition| known.let_join(NodeId(1), &state, &config);
+    assert!(!joins(state(&[1, 2, 3], &[2, 3])) && joins(state(&[1, 2, 3], &[2])));
+    let moving = |from, to, state| Partition { removing: ids(&[from]), adding: ids(&[to]), ..state };
+    assert!(joins(moving(2, 3, state(&[1, 2, 3], &[2, 3]))), "only one other replica stays");
+    assert!(joins(moving(4, 1, state(&[1, 2, 3, 4], &[2, 3, 4]))), "it is being added");
+    assert!(!joins(moving(2, 4, state(&[1, 2, 3, 4], &[2, 3]))));
+    // It replaces a broker whose storage hangs.
+    known.brokers.extend([reason(3, DemotionReason::SlowStorage)]);
+    assert!(known.let_join(NodeId(1), &state(&[1, 2, 3], &[2, 3]), &config));
+    assert!(!known.let_join(NodeId(3), &state(&[1, 2, 3], &[1, 2]), &config));
+}

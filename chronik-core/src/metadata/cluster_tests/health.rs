@@ -34,7 +34,7 @@ impl Cluster {
     }
 
     fn awaited(&self, id: i32) -> Option<String> {
-        health::awaited_after_start(&self.image, NodeId(id), &voters(&[1, 2, 3]))
+        health::awaited_after_start(&self.image, NodeId(id), &voters(&[1, 2, 3]), false)
     }
 }
 
@@ -114,7 +114,7 @@ fn a_new_disk_counts_when_it_has_the_vote() {
     cluster.up(3, Start { directory: 9, ..CLEAN });
     assert_eq!(cluster.reasons(&[1, 2, 3], Some(1)), ["majority", "node"]);
     assert_eq!(cluster.awaited(3).as_deref(), Some("the new data directory of this node has no vote yet"));
-    assert_eq!(health::awaited_after_start(&cluster.image, NodeId(3), &[(NodeId(3), [9; 16])]), None);
+    assert_eq!(health::awaited_after_start(&cluster.image, NodeId(3), &[(NodeId(3), [9; 16])], false), None);
 }
 
 #[test]
@@ -154,4 +154,22 @@ fn leadership_returns_when_a_broker_has_been_active_for_the_delay() {
     restart(&mut cluster);
     assert_eq!(run(&mut cluster, 131..300), [176]);
     assert_eq!(cluster.state(log).leader, Some(NodeId(1)));
+}
+
+#[test]
+fn a_node_with_a_slow_disk_counts_as_in_sync_while_it_keeps_up() {
+    let mut cluster = Cluster::of(&[1, 2, 3]);
+    let log = cluster.one(&[1, 2, 3], MIN_2);
+    cluster.in_sync(log, &[1, 2]);
+    let brokers = [(NodeId(3), [(DemotionReason::SlowDisk, String::new())].into())].into();
+    let (known, mut answers) = (DemotionReasons { brokers, ..DemotionReasons::default() }, answers(&[1, 2, 3]));
+    assert_eq!(cluster.reasons_with(&answers, &known, None), ["not_in_sync"]);
+    assert_eq!(cluster.reasons_with(&answers, &known, Some(2)), ["min_insync_replicas"]);
+    answers.insert(NodeId(3), NodeAnswer { keeps_up: true, ..NodeAnswer::default() });
+    for stopping in [None, Some(1), Some(2), Some(3)] {
+        assert_eq!(cluster.reasons_with(&answers, &known, stopping), YES);
+    }
+    assert_eq!(health::awaited_after_start(&cluster.image, NodeId(3), &voters(&[1, 2, 3]), true), None);
+    cluster.in_sync(log, &[1]);
+    assert_eq!(cluster.reasons_with(&answers, &known, Some(1)), ["only_copy"]);
 }

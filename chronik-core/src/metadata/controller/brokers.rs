@@ -252,7 +252,10 @@ pub fn hand_over_leaders(image: &Image, moves_max: usize) -> Decision<usize> {
     }
     let needs_handover = |partition: &Partition| {
         partition.leader.is_some_and(|leader| !should_lead(image, partition, leader))
-            || partition.isr.iter().any(|node| image.demotion_reasons().has(*node, DemotionReason::impairs))
+            || partition
+                .isr
+                .iter()
+                .any(|node| image.demotion_reasons().has(*node, DemotionReason::delays_acknowledgements))
     };
     move_leaders(image, image.partitions_where(needs_handover).into_iter().map(|log| (log, Lead::Keep)), moves_max)
 }

@@ -111,7 +111,7 @@ pub(super) fn add_partitions(
             }
         };
         let first = i32::try_from(has).unwrap_or(i32::MAX);
-        let states = placement::all_fresh(image, racks, first, placed)?;
+        let states = placement::all_fresh(image, &topic.config, first, placed)?;
         partitions_left -= added;
         records.extend(states.iter().map(|(number, state)| partition_record(topic.id, *number, state)));
         Ok(())

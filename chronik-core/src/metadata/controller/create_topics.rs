@@ -134,8 +134,8 @@ pub(super) fn create_any(
             if !is_for_registry && !names::is_internal(&topic.name) {
                 check_minimum(image, &placed)?;
             }
-            let states = placement::all_fresh(image, &racks, 0, placed)?;
             let mut configs = check_configs(image, topic)?;
+            let states = placement::all_fresh(image, &image.effective_config(&configs), 0, placed)?;
             if let Some(wanted) = replicas_to_reach(image, topic) {
                 configs.entry(REPLICAS.to_owned()).or_insert_with(|| wanted.to_string());
             }

@@ -112,16 +112,13 @@ pub(super) fn choose_leader_and_isr(
     if is.isr.iter().any(active) {
         is.isr.retain(active);
     }
-    if !demotion_reasons.brokers.is_empty()
-        && let Some(left) = demotion_reasons.unimpaired(&is.isr, is.in_sync_min(config))
-    {
-        is.isr = left;
-    }
+    demotion_reasons.shrink_in_sync(&mut is, config);
     is.comparison.retained.retain(|node| !is.isr.contains(node) && has_log(node) && image.broker(*node).is_some());
     // Without a new copy, the remaining replicas must be checked for damage first: see `super::removals`.
     let awaits_check = was.is_reassigning() && is.adding.is_empty();
     if !awaits_check {
         complete_reassignment(&mut is, config.min_insync_replicas);
+        demotion_reasons.shrink_in_sync(&mut is, config);
     }
 
     // Replicas that had all committed records and still have them.

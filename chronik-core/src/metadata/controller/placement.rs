@@ -10,6 +10,7 @@
 use super::invariants::assert_placed;
 use super::moves::can_receive;
 use crate::ids::{NodeId, TopicId};
+use crate::metadata::TopicConfig;
 use crate::metadata::image::{Broker, Image, Partition};
 use crate::metadata::leader_racks::LeaderRacks;
 use std::collections::BTreeMap;
@@ -164,21 +165,24 @@ pub(super) fn check_cordons<'a>(image: &Image, new: impl IntoIterator<Item = &'a
 }
 
 /// Creates new partitions on these replicas, numbered from `first`. All active replicas are in sync, because there are
-/// no records yet. The first one whose broker is not drained and has no demotion reason is the leader, preferably in
-/// `racks`, or else the first one with a usable disk, or else the first one.
+/// no records yet, except those that would delay acknowledgements. The first one whose broker is not drained and has no
+/// demotion reason is the leader, preferably in the leader racks, or else the first one with a usable disk, or else the first one.
 pub(super) fn all_fresh(
     image: &Image,
-    racks: &LeaderRacks,
+    config: &TopicConfig,
     first: i32,
     placed: Vec<Vec<NodeId>>,
 ) -> Result<Vec<(i32, Partition)>, BadAssignment> {
     let fresh = |(number, replicas): (i32, Vec<NodeId>)| {
-        let isr: Vec<NodeId> = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
-        let fit = isr.iter().filter(|node| !image.is_drained(**node) && image.demotion_reasons().permit(**node, &isr));
-        let best = fit.min_by_key(|node| !racks.contains(image, **node));
+        let isr = replicas.iter().copied().filter(|node| image.is_active(*node)).collect();
+        let mut state = Partition { isr, replicas, ..Partition::default() };
+        image.demotion_reasons().shrink_in_sync(&mut state, config);
+        let isr = &state.isr;
+        let fit = isr.iter().filter(|node| !image.is_drained(**node) && image.demotion_reasons().permit(**node, isr));
+        let best = fit.min_by_key(|node| !config.leader_racks.contains(image, **node));
         let with_disk = isr.iter().min_by_key(|node| image.demotion_reasons().lacks_disk(**node));
         let leader = Some(*best.or(with_disk).ok_or(BadAssignment::NoneActive(number))?);
-        Ok((number, Partition { leader, isr, replicas, ..Partition::default() }))
+        Ok((number, Partition { leader, ..state }))
     };
     (first..).zip(placed).map(fresh).collect()
 }

@@ -220,6 +220,7 @@ enum ObstacleCode {
     ReadErrors = 7,
     NoDisk = 8,
     Kerberos = 9,
+    SlowDisk = 10,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -320,6 +321,7 @@ fn demotion_reason_fields(demotion_reasons: &BrokerDemotionReasons) -> Vec<Obsta
             DemotionReason::ReadErrors => ObstacleCode::ReadErrors,
             DemotionReason::NoDisk => ObstacleCode::NoDisk,
             DemotionReason::Kerberos => ObstacleCode::Kerberos,
+            DemotionReason::SlowDisk => ObstacleCode::SlowDisk,
         };
         ObstacleField { code: code.into(), description: description.clone() }
     };
@@ -339,6 +341,7 @@ fn demotion_reasons_from(fields: Vec<ObstacleField>) -> Result<BrokerDemotionRea
             ObstacleCode::ReadErrors => DemotionReason::ReadErrors,
             ObstacleCode::NoDisk => DemotionReason::NoDisk,
             ObstacleCode::Kerberos => DemotionReason::Kerberos,
+            ObstacleCode::SlowDisk => DemotionReason::SlowDisk,
             ObstacleCode::None => return Err(NotARequest::BadField("a demotion reason")),
         };
         if demotion_reasons.last_key_value().is_some_and(|(last, _)| *last >= reason) {

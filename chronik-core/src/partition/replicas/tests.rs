@@ -516,3 +516,26 @@ fn tombstones_stay_for_a_follower_that_copies_and_others_learn_of_their_removal(
     assert_eq!(replicas.streams().count(), 0);
     assert_eq!(removed(&mut replicas, B, attach(7, Some(1))), (9, 8));
 }
+
+#[test]
+fn the_high_watermark_waits_for_a_follower_that_lacks_only_a_sync() {
+    let epochs = epochs();
+    let mut replicas = replicas(&[ME], 1);
+    replicas.attach(at(0), B, attach(20, Some(4)), log(&epochs));
+    // Returns whether it joins, and what could be committed.
+    let check = |replicas: &mut Replicas, ms, durable, high_watermark| {
+        replicas.progress(at(ms), B, progress(20, durable), Offset(20));
+        let log = LeaderLog { high_watermark: Offset(high_watermark), ..log(&epochs) };
+        let wanted = replicas.wanted_in_sync(at(ms), log, Durability::Fsync, &BTreeSet::new(), |_| true);
+        (wanted.is_some(), replicas.committed(Durability::Fsync, Offset(20)).map_or(0, |it| it.0))
+    };
+    assert_eq!(check(&mut replicas, 0, 10, 12), (false, 20));
+    assert_eq!(check(&mut replicas, 900, 10, 13), (false, 20), "its sync may hang");
+    assert_eq!(check(&mut replicas, 1_100, 12, 14), (false, 20), "that sync took too long");
+    assert_eq!(check(&mut replicas, 1_150, 14, 15), (false, 20), "it may join without a wait");
+    assert_eq!(check(&mut replicas, 1_400, 14, 16), (false, 14));
+    assert_eq!(check(&mut replicas, 1_700, 16, 16), (true, 16));
+    assert_eq!(replicas.awaited(), Some((B, at(3_400))));
+    assert!(!replicas.end_wait_if_due(at(3_399)) && replicas.end_wait_if_due(at(3_400)));
+    assert_eq!(replicas.committed(Durability::Fsync, Offset(20)), Some(Offset(20)));
+}

@@ -25,6 +25,7 @@ tests:
       - { series: 'chronik_share_states_missing{job="chronik",instance="a"}', values: 1+0x30 }
       - { series: 'chronik_share_records_total{job="chronik",instance="a",group="g",event="deleted_before_retry"}', values: 0+1x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 1+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_disk"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="large_packets"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="client_port"}', values: 1+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="read_errors"}', values: 1+0x30 }
@@ -93,6 +94,7 @@ tests:
           - { labels: '{alertname="ChronikMaintenanceFails"}', value: 1 }
           - { labels: '{alertname="ChronikWrongClock"}', value: 1 }
           - { labels: '{alertname="ChronikSlowStorage"}', value: 1 }
+          - { labels: '{alertname="ChronikSlowDisk"}', value: 1 }
           - { labels: '{alertname="ChronikLargePacketsLost"}', value: 1 }
           - { labels: '{alertname="ChronikClientPortUnreachable"}', value: 1 }
           - { labels: '{alertname="ChronikReadErrors"}', value: 1 }
@@ -169,6 +171,7 @@ tests:
       - { series: 'chronik_damaged_partitions{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_transactions_stuck{job="chronik",instance="a"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_storage"}', values: 0+0x30 }
+      - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="slow_disk"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="large_packets"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="client_port"}', values: 0+0x30 }
       - { series: 'chronik_leadership_obstacle{job="chronik",instance="a",reason="read_errors"}', values: 0+0x30 }

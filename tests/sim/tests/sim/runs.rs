@@ -285,7 +285,7 @@ fn mirrored_topics_are_switched_and_returned_despite_crashes() {
 
 #[test]
 fn one_impaired_node_of_three_deletes_nothing_and_stops_no_writes() {
-    // One seed for each impairment.
+    // One seed for each impairment, except the flapping disk. Its runs are long, and are left to the searches.
     for seed in 0..10 {
         let outcome = run_reduced(seed, TraceOutput::Silent, &Reduction(vec![Part::Unimpaired]), None);
         assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.described);

@@ -3,8 +3,10 @@
 use super::{Node, Parts};
 use chronik_core::ids::NodeId;
 use chronik_core::metadata::demotion_reasons::DemotionReason;
+use chronik_core::metadata::features::{RELEASE, RELEASE_0_6};
 use chronik_core::metadata::raft::Input;
 use chronik_core::outlier::clock::{Clocks, Reading, Trouble, roughly};
+use chronik_core::outlier::slow_disk::{self, Outlier};
 use chronik_core::outlier::storage::Waits;
 use chronik_core::outlier::{Episode, HealthSample, SAMPLE_AGE_MAX};
 use chronik_core::raft_transport::Message;
@@ -49,6 +51,8 @@ pub(super) struct OutlierDetector {
     slow_storage: Episode,
     /// What the longest recent wait was for.
     slowest: String,
+    slow_disk: Episode,
+    slow_disk_threshold: Duration,
     tests: Arc<Mutex<Tests>>,
     ask_at: Monotonic,
     handed_over_at: Option<Monotonic>,
@@ -65,6 +69,8 @@ impl OutlierDetector {
             waits: Waits::default(),
             slow_storage: Episode::new(Duration::ZERO),
             slowest: String::new(),
+            slow_disk: Episode::new(Duration::ZERO),
+            slow_disk_threshold: parts.slow_disk_threshold,
             tests: Arc::default(),
             ask_at: Monotonic::default(),
             handed_over_at: None,
@@ -78,10 +84,13 @@ impl Node {
         self.peers.excuse_pause(self.outlier.pauses.missed(now, LOOK_GAP_MAX), now);
         self.compare_clocks(now, &voters);
         self.compare_storage();
+        self.compare_disk_times();
         if self.outlier.ask_at <= now || self.serving.clocks() == Reading::UNKNOWN {
             self.outlier.ask_at = now + ASK_EVERY;
             let tests = self.outlier.waits.needs_reports() && !self.outlier.slow_storage.is_on();
-            for node in self.member_nodes(!tests).into_iter().filter(|node| self.is_connected_to(*node)) {
+            let own_wait = lock(&self.controller_client.disk_times).slowest().map(|(_, it)| it.wait);
+            let asks_all = tests || own_wait >= Some(self.outlier.slow_disk_threshold);
+            for node in self.member_nodes(!asks_all).into_iter().filter(|node| self.is_connected_to(*node)) {
                 let (number, body) = (now.0.as_millis() as u64, vec![ASK_VITALS, tests.into()].into());
                 self.transport.send(node, Message::Ask { number, body });
             }
@@ -155,6 +164,30 @@ impl Node {
         client.own_demotion_reasons.observe(DemotionReason::SlowStorage, slow_storage, now, fault);
     }
 
+    fn compare_disk_times(&mut self) {
+        let (now, client) = (self.now(), &self.controller_client);
+        let describe = |Outlier { call, wait, wait_of_peers }: Outlier<'_>| {
+            let (own, peers) = (wait.as_millis(), wait_of_peers.as_secs_f32() * 1_000.0);
+            format!("{call} takes {own} ms, and most other nodes take at most {peers:.1} ms")
+        };
+        let (threshold, is_out) = (self.outlier.slow_disk_threshold, self.outlier.slow_disk.is_on());
+        let fault = lock(&client.disk_times).outlier(threshold, is_out).map(describe).filter(|_| {
+            !self.outlier.slow_storage.is_on()
+                && self.reports_disks()
+                && slow_disk::may_be_out(
+                    self.raft.own().node(),
+                    self.member_nodes(false).len(),
+                    &client.demotion_reasons(),
+                )
+        });
+        client.own_demotion_reasons.observe(DemotionReason::SlowDisk, &mut self.outlier.slow_disk, now, fault);
+    }
+
+    /// Nodes of the previous release know neither these reports nor their demotion reason.
+    fn reports_disks(&self) -> bool {
+        self.image.feature_level(RELEASE) >= RELEASE_0_6
+    }
+
     fn test_disk(&self) {
         let (began, mut state) = (self.now(), lock(&self.outlier.tests));
         if state.running_since.is_some() || began < state.next_at {
@@ -174,7 +207,8 @@ impl Node {
         let running = tests.running_since.map(|since| now.monotonic.0.saturating_sub(since.0) / 2).unwrap_or_default();
         let tested = tests.last.filter(|(at, _)| now.monotonic <= *at + SAMPLE_AGE_MAX);
         let storage_wait = tested.map(|(_, sync)| sync.max(running).max(self.outlier.waits.longest()));
-        self.answer(from, number, ASK_VITALS, &HealthSample { wall: now.wall, storage_wait }.to_bytes());
+        let disks = lock(&self.controller_client.disk_times).report().filter(|_| self.reports_disks());
+        self.answer(from, number, ASK_VITALS, &HealthSample { wall: now.wall, storage_wait, disks }.to_bytes());
         if body.first() == Some(&1) {
             self.test_disk();
         }
@@ -184,11 +218,13 @@ impl Node {
     pub(super) fn handle_health_sample_answer(&mut self, from: NodeId, number: u64, body: &[u8]) {
         let (now, asked) = (self.now(), Monotonic(Duration::from_millis(number)));
         let is_fresh = self.outlier.first_valid_request <= number && asked <= now && now <= asked + SAMPLE_AGE_MAX;
-        let Some(HealthSample { wall, storage_wait }) = HealthSample::from_bytes(body).filter(|_| is_fresh) else {
+        let Some(HealthSample { wall, storage_wait, disks }) = HealthSample::from_bytes(body).filter(|_| is_fresh)
+        else {
             return;
         };
         self.outlier.clocks.reported(from, Now { monotonic: self.serving.monotonic(), wall });
         storage_wait.into_iter().for_each(|wait| self.outlier.waits.reported(now, from, wait));
+        disks.into_iter().for_each(|report| lock(&self.controller_client.disk_times).reported(now, from, report));
     }
 
     /// The controller must know the cause first, since a failing node sends no heartbeats.

@@ -91,7 +91,7 @@ impl Partition {
                 }
                 _ => None,
             };
-            self.observe(&driver);
+            self.observe(&mut driver);
             let sync_deadline = driver.leader().and_then(Leader::sync_deadline);
             (info, ack_sample, self.send(driver.take_host_effects()), sync_deadline)
         };

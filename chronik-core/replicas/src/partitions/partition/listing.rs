@@ -32,6 +32,8 @@ pub struct Listed {
     for_watermark: AtomicBool,
     /// [`PartitionDriver::waits_since`] in microseconds, or zero. An engine that hangs may hold the lock of the driver.
     waits_since_us: AtomicU64,
+    /// The longest waits for a write and for a sync that have ended since the last look, in microseconds.
+    ended_waits_us: [AtomicU64; 2],
     /// See [`chronik_core::outlier::release`].
     is_released: AtomicBool,
     /// One timer repeats the failed reads for all followers.
@@ -55,6 +57,7 @@ impl Listed {
             as_waiting,
             for_watermark,
             waits_since_us,
+            ended_waits_us: Default::default(),
             is_released,
             retries_reads,
             producers,
@@ -66,10 +69,15 @@ impl Listed {
     }
 
     /// Called under the driver's lock after each change. A busy replica takes a list's lock once for each round of that list.
-    pub(super) fn update(&self, driver: &PartitionDriver<Waiter>, closed: &AtomicBool) {
+    pub(super) fn update(&self, driver: &mut PartitionDriver<Waiter>, closed: &AtomicBool) {
         self.wake_maintenance();
         if !self.as_unsettled.load(Ordering::Relaxed) && !driver.is_settled() {
             self.totals.unsettled.add_once(self.id, &self.as_unsettled);
+        }
+        for (longest_us, ended) in self.ended_waits_us.iter().zip(driver.take_ended_waits()) {
+            if !ended.is_zero() {
+                longest_us.fetch_max(ended.as_micros() as u64, Ordering::Relaxed);
+            }
         }
         let since_us = driver.waits_since().map_or(0, |since| since.0.as_micros() as u64);
         if self.waits_since_us.load(Ordering::Relaxed) != since_us {
@@ -85,6 +93,11 @@ impl Listed {
         let since_us = Some(self.waits_since_us.load(Ordering::SeqCst)).filter(|us| *us > 0)?;
         self.totals.waiting.add_once(self.id, &self.as_waiting);
         Some(Monotonic(Duration::from_micros(since_us)))
+    }
+
+    /// See [`PartitionDriver::take_ended_waits`].
+    pub(crate) fn take_ended_waits(&self) -> [Duration; 2] {
+        self.ended_waits_us.each_ref().map(|us| Duration::from_micros(us.swap(0, Ordering::Relaxed)))
     }
 
     /// Whether another replica may lead, although the metadata names this one.

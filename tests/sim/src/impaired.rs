@@ -88,6 +88,8 @@ pub(crate) fn run(seed: u64, trace_output: TraceOutput, reduction: &Reduction) -
         (node.engine.sync.threads, node.engine.sync.journal_bytes) = (1, 0);
     }
     if impairment == FlappingDisk {
+        // Each segment needs a sync. With tiny ones, this disk could not keep up.
+        node.segment_bytes = 1 << 20;
         (node.durability, scenario.produce_every) = (Durability::Fsync, Duration::from_millis(100));
     }
     let node = NodeId(rng.between(1, 3) as i32);

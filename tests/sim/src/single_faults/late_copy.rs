@@ -44,9 +44,9 @@ impl Run {
 
     /// Reads and discards the files, as the status says. The logs must still have all other records.
     fn take_removed_records(&self, node: NodeId) -> Result<(), Violation> {
-        let disk = self.disks(node).records;
-        let problems = self.problems(node);
-        for path in disk.files() {
+        let (disks, problems) = (self.disks(node), self.problems(node));
+        let files = disks.of_records().flat_map(|disk| disk.files().into_iter().map(move |path| (disk.clone(), path)));
+        for (disk, path) in files {
             let Some(range) = path.file_name().and_then(|name| RemovedRange::of_file(name.to_str()?)) else { continue };
             let offsets = in_words(&[range.offsets()]);
             let file = self.case.file;
